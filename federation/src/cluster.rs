@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Error, Request, Resource, text};
 #[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{ensure_namespace, identity, version};
+pub use crate::compat::{cluster::Cluster, cluster::Spec, ensure_namespace, identity, version};
 
 pub const GROUP: &str = "federation.quorate.io";
 pub const API_VERSION: &str = "federation.quorate.io/v1alpha1";
@@ -27,11 +27,12 @@ pub const COPIES_FINALIZER: &str = "federation.quorate.io/delete-copies";
 pub const FENCING_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 pub(crate) const IDENTITY_PATH: &str = "/api/v1/namespaces/kube-system";
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct Cluster {
+#[doc(hidden)]
+pub struct ClusterInfo {
     pub metadata: Metadata,
-    pub spec: Spec,
+    pub spec: ClusterSpec,
     pub status: Status,
 }
 
@@ -49,9 +50,10 @@ pub struct Metadata {
     pub finalizers: Vec<String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Spec {
+#[doc(hidden)]
+pub struct ClusterSpec {
     pub mode: Mode,
     /// The Secret in [`NAMESPACE`] that holds the kubeconfig, in mode `Direct`.
     pub secret_ref: Option<SecretRef>,
@@ -62,6 +64,8 @@ pub struct Spec {
     pub import_only: bool,
     /// The source addresses of this cluster's nodes as other clusters see them, if they are behind NAT.
     pub egress_ranges: Vec<String>,
+    /// Whether service traffic between this cluster and any other must go through WireGuard.
+    pub encrypt: Option<bool>,
     /// The cluster's share of the hash ring; 1 if absent.
     pub weight: Option<u32>,
     pub taints: Vec<Taint>,
@@ -148,7 +152,7 @@ pub struct Condition {
     pub observed_generation: i64,
 }
 
-impl Cluster {
+impl ClusterInfo {
     pub fn name(&self) -> &str {
         &self.metadata.name
     }

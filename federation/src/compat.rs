@@ -1,6 +1,8 @@
 //! Released items that the product has outgrown. Each converts at the edge and calls its successor.
 #![expect(deprecated, reason = "these items are defined in terms of each other")]
 
+pub(crate) mod cluster;
+pub(crate) mod members;
 #[deprecated(note = "use `client`")]
 pub mod rest;
 #[cfg(test)]
@@ -8,15 +10,15 @@ mod tests;
 #[deprecated(note = "the hub watches its members itself; see `hub::run`")]
 pub mod watch;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::Scope;
 
+use self::cluster::Cluster;
+use self::members::Members;
 use self::rest::{Error, Rest};
-use crate::cluster::{self, Cluster};
-use crate::members::Members;
+use crate::cluster::{create_namespace, read_identity, read_version};
 use crate::propagate::explain::{Section, Stored, kind_named, sections};
 use crate::propagate::kinds::Kind;
 use crate::token::{HubAddress, Token};
@@ -47,17 +49,17 @@ pub fn run_agent(config: AgentConfig, scope: Scope) -> BoxFuture<'static, Result
 
 #[deprecated(note = "use `cluster::read_identity`")]
 pub async fn identity(rest: &Rest) -> Result<String, Error> {
-    cluster::read_identity(&rest.successor()).await.map_err(Error::of)
+    read_identity(&rest.successor()).await.map_err(Error::of)
 }
 
 #[deprecated(note = "read `/version` with a `client::Client`")]
 pub async fn version(rest: &Rest) -> Result<String, Error> {
-    cluster::read_version(&rest.successor()).await.map_err(Error::of)
+    read_version(&rest.successor()).await.map_err(Error::of)
 }
 
 #[deprecated(note = "use `cluster::create_namespace`")]
 pub async fn ensure_namespace(rest: &Rest) -> Result<(), Error> {
-    cluster::create_namespace(&rest.successor()).await.map_err(Error::of)
+    create_namespace(&rest.successor()).await.map_err(Error::of)
 }
 
 #[deprecated(note = "use `credentials::kube_client`")]
@@ -66,7 +68,7 @@ pub fn client(config: &kube::Config) -> Result<kube::Client, Error> {
 }
 
 impl Token {
-    #[deprecated(note = "use `Token::create`")]
+    #[deprecated(note = "run `quorate federation token`")]
     pub async fn issue(hub: &Rest, cluster: &Cluster, address: HubAddress, lifetime: Duration) -> Result<Self, Error> {
         Self::create(&hub.successor(), cluster, address, lifetime).await.map_err(Error::of)
     }
@@ -89,19 +91,11 @@ pub async fn explain(hub: &Rest, namespace: &str, object: Option<(Kind, &str)>) 
     sections(&hub.successor(), namespace, object).await.map_err(Error::of)
 }
 
-impl Members {
-    /// Follows the hub's Clusters until `scope` is cancelled. Resolves once all of them are known.
-    #[deprecated(note = "`hub::run` follows the members")]
-    pub async fn start(hub: &Rest, scope: &Scope) -> Self {
-        Self::watch(&hub.successor(), Arc::new(credentials::member_client), services::withdraw_from, scope).await
-    }
-}
-
 #[deprecated(note = "`hub::run` starts it")]
 pub fn start_propagation(hub: Rest, members: Members, scope: &Scope) {
     let hub = hub.successor();
     let config = crate::config::Config::new(hub.kube().clone());
-    propagate::spawn(hub, members, &config, scope);
+    propagate::spawn(hub, members.registry, &config, scope);
 }
 
 #[deprecated(note = "`hub::run` starts it")]
@@ -110,13 +104,13 @@ pub mod service {
 
     /// Grants Leases until the scope is cancelled. The writes of `hub` must be fenced by the leader's term.
     pub fn start(hub: Rest, members: Members, scope: &Scope) {
-        crate::leases::start(hub.successor(), members, scope);
+        crate::leases::start(hub.successor(), members.registry, scope);
     }
 }
 
 #[deprecated(note = "`hub::run` starts it")]
 pub fn start_services(hub: &Rest, members: &Members, scope: &Scope) {
-    services::spawn(&hub.successor(), members, scope);
+    services::spawn(&hub.successor(), &members.registry, scope);
 }
 
 #[deprecated(note = "`member::run` starts it")]

@@ -16,10 +16,10 @@ use quorate_env::Scope;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Error, Request, Severity, items, record_event, text};
-use crate::cluster::{API_VERSION, CLUSTERS, Cluster, Mode, NAMESPACE};
+use crate::cluster::{API_VERSION, CLUSTERS, ClusterInfo, Mode, NAMESPACE};
 use crate::config::{Config, Sign};
 use crate::credentials::validity::{VALIDITY_ANNOTATION, Validity};
-use crate::members::Members;
+use crate::members::Registry;
 use crate::members::link::Link;
 use crate::routes::{self, Answer, Call};
 use crate::token::{self, ACCOUNTS, BINDINGS};
@@ -34,13 +34,13 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 struct Enrollment {
     hub: Client,
-    members: Members,
+    members: Registry,
     sign: Sign,
     scope: Scope,
 }
 
 /// Serves both subresources until `scope` is cancelled.
-pub(crate) fn serve(config: &Config, hub: &Client, members: &Members, scope: &Scope) {
+pub(crate) fn serve(config: &Config, hub: &Client, members: &Registry, scope: &Scope) {
     let issuer =
         Enrollment { hub: hub.clone(), members: members.clone(), sign: Arc::clone(&config.sign), scope: scope.clone() };
     let acceptor = issuer.clone();
@@ -130,7 +130,7 @@ impl Enrollment {
         Ok(response)
     }
 
-    fn cluster(&self, call: &Call) -> Result<(Arc<Cluster>, Arc<Link>), Status> {
+    fn cluster(&self, call: &Call) -> Result<(Arc<ClusterInfo>, Arc<Link>), Status> {
         // Any other method would be authorized as a weaker verb than `create`.
         if call.request.method() != Method::POST {
             return Err(Status::failure(Reason::MethodNotAllowed, "this subresource accepts only POST"));

@@ -8,9 +8,9 @@ pub mod arbiter;
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, FENCING_LABEL};
+use crate::cluster::{ClusterInfo, FENCING_LABEL};
 #[expect(deprecated, reason = "released paths")]
-pub use crate::compat::service;
+pub use crate::compat::{cluster::refusal, service};
 
 /// On a pod: the workload, as `KIND/NAME`, whose Lease it needs. The Lease belongs to the workload rather than to the
 /// decision, so that it also holds when one Placement replaces another.
@@ -23,7 +23,7 @@ pub const NO_PODS_ANNOTATION: &str = "federation.quorate.io/runs-no-pods";
 const TEMPLATES: [&str; 3] = ["/spec/template", "/spec/jobTemplate/spec/template", "/template"];
 
 /// Why the cluster cannot enforce at-most-one, if it cannot.
-pub fn refusal(cluster: &Cluster) -> Option<String> {
+pub(crate) fn refusal_of(cluster: &ClusterInfo) -> Option<String> {
     let status = &cluster.status;
     let cause = match status.distribution.as_str() {
         _ if status.at_most_one => return None,
@@ -103,12 +103,12 @@ mod tests {
 
     #[test]
     fn a_refusal_names_its_cause() {
-        let mut cluster = Cluster::default();
+        let mut cluster = ClusterInfo::default();
         (cluster.status.distribution, cluster.status.nodes) = ("Kubernetes".to_owned(), 3);
-        assert!(refusal(&cluster).unwrap().contains("not a Quorate cluster"));
+        assert!(refusal_of(&cluster).unwrap().contains("not a Quorate cluster"));
         cluster.status.distribution = "Quorate".to_owned();
-        assert!(refusal(&cluster).unwrap().contains("no fencing watchdog"));
+        assert!(refusal_of(&cluster).unwrap().contains("no fencing watchdog"));
         cluster.status.at_most_one = true;
-        assert_eq!(refusal(&cluster), None);
+        assert_eq!(refusal_of(&cluster), None);
     }
 }

@@ -8,7 +8,7 @@ use quorate_env::{Env, Scope};
 pub use crate::autoscaled::Autoscaled;
 use crate::client::api_client;
 pub use crate::config::{Config, Connect, Sign};
-use crate::members::Members;
+use crate::members::Registry;
 pub use crate::view::streams::{REFUSAL_HINT as STREAM_REFUSAL_HINT, prefix as stream_prefix};
 use crate::{install, services};
 
@@ -20,7 +20,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
             () = scope.cancelled() => return,
         }
         let hub = api_client(config.client.clone(), env.clone());
-        let known = Members::watch(&hub, Arc::clone(&config.connect), services::withdraw_from, &scope);
+        let known = Registry::watch(&hub, Arc::clone(&config.connect), services::withdraw_from, &scope);
         let Some(members) = scope.token().run_until_cancelled(known).await else { return };
         tracing::info!(members = members.snapshot().len(), "member clusters loaded");
         crate::propagate::spawn(hub.clone(), members.clone(), &config, &scope);

@@ -6,7 +6,6 @@
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ use crate::client::{Client, Error, Resource, api_client, text};
 use crate::cluster::FENCING_LABEL;
 use crate::fencing::WORKLOAD_ANNOTATION;
 use crate::fencing::arbiter::{Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
-use crate::members::{Member, Members};
+use crate::members::{MemberCluster, Registry};
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
 use crate::propagate::restore::{self, Review};
@@ -65,7 +64,7 @@ struct Inbox {
 
 struct Service {
     hub: Client,
-    members: Members,
+    members: Registry,
     scope: Scope,
     decisions: Cache,
     /// Names the clusters that a restored hub holds.
@@ -81,12 +80,12 @@ struct Service {
 }
 
 /// Grants Leases until the scope is cancelled. The writes of `hub` must be fenced by the leader's term.
-pub(crate) fn start(hub: Client, members: Members, scope: &Scope) {
+pub(crate) fn start(hub: Client, members: Registry, scope: &Scope) {
     let tasks = scope.clone();
     scope.spawn_lasting_until_cancelled("fencing", Box::pin(run(hub, members, tasks)));
 }
 
-async fn run(hub: Client, members: Members, scope: Scope) {
+async fn run(hub: Client, members: Registry, scope: Scope) {
     let (clock, inbox) = (hub.env().clock.clone(), Arc::new(Inbox::default()));
     let (started, waker) = (clock.now(), inbox.clone());
     let decisions = Cache::start(&scope, Source::new(&hub, DECISIONS), move |_| waker.wake.notify_one());
@@ -170,7 +169,7 @@ impl Service {
             }
         }
         let members = self.members.snapshot();
-        held.retain(|cluster| members.get(cluster).is_some_and(Member::is_reachable));
+        held.retain(|cluster| members.get(cluster).is_some_and(MemberCluster::is_reachable));
         held
     }
 
@@ -250,7 +249,7 @@ impl Service {
 }
 
 /// Puts the requests of one member's nodes into the inbox, until the member leaves.
-async fn collect(member: Member, rest: Client, hub_id: String, inbox: Arc<Inbox>) {
+async fn collect(member: MemberCluster, rest: Client, hub_id: String, inbox: Arc<Inbox>) {
     let source = Source::new(&rest, LEASES).namespace(NODE_LEASES).labels(FENCING_LABEL);
     let cluster = &member.cluster.metadata;
     let mut nodes = BTreeMap::<String, Turns>::new();
@@ -316,11 +315,8 @@ fn assignment(decision: &Value) -> Option<(String, Assignment)> {
 /// A readable, valid and unique object name for the Lease `NAMESPACE/KIND/NAME`.
 fn record_name(lease: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let mut name = format!("{LEADER_LEASE}-{}-", lease.chars().take(100).map(plain).collect::<String>());
-    for byte in Sha256::digest(lease).iter().take(8) {
-        let _a_string_takes_everything = write!(name, "{byte:02x}");
-    }
-    name
+    let readable: String = lease.chars().take(100).map(plain).collect();
+    format!("{LEADER_LEASE}-{readable}-{}", hex::encode(&Sha256::digest(lease)[..8]))
 }
 
 #[cfg(test)]

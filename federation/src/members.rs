@@ -32,7 +32,9 @@ use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Client, Error, api_client, text};
-use crate::cluster::{self, CLUSTERS, Cluster};
+use crate::cluster::{self, CLUSTERS, ClusterInfo};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::members::{Member, Members, Snapshot};
 use crate::config::Connect;
 use crate::object;
 use crate::watcher::{self, Event, Source};
@@ -52,45 +54,40 @@ pub enum Reach {
 }
 
 #[derive(Clone)]
-pub struct Member {
-    pub cluster: Arc<Cluster>,
+pub(crate) struct MemberCluster {
+    pub(crate) cluster: Arc<ClusterInfo>,
     /// The same client for the life of the Cluster. Unless the member is reachable its requests fail at once, and
     /// requests in flight fail when the member becomes unreachable.
-    pub client: kube::Client,
-    pub reach: Reach,
+    pub(crate) client: kube::Client,
+    pub(crate) reach: Reach,
     /// If reachable, since when without a break. Otherwise the last contact, or when this leader learnt of the Cluster.
-    pub since: Instant,
+    pub(crate) since: Instant,
     /// Why the member is not reachable.
-    pub error: String,
+    pub(crate) error: String,
     /// Cancelled when the Cluster is gone or the leader's term ends.
-    pub left: CancellationToken,
+    pub(crate) left: CancellationToken,
 }
 
-impl std::fmt::Debug for Member {
+impl std::fmt::Debug for MemberCluster {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Member").field("name", &self.cluster.name()).finish_non_exhaustive()
+        formatter.debug_struct("MemberCluster").field("name", &self.cluster.name()).finish_non_exhaustive()
     }
 }
 
-impl Member {
-    pub fn is_reachable(&self) -> bool {
+impl MemberCluster {
+    pub(crate) fn is_reachable(&self) -> bool {
         self.reach == Reach::Reachable
     }
-
-    /// How long the hub has not reached the member, if it is unreachable.
-    pub fn unreachable_for(&self, now: Instant) -> Option<Duration> {
-        (self.reach == Reach::Unreachable).then(|| now.saturating_duration_since(self.since))
-    }
 }
 
-pub type Snapshot = Arc<BTreeMap<String, Member>>;
+pub(crate) type MemberMap = Arc<BTreeMap<String, MemberCluster>>;
 
 /// Removes from a member that has left what the controllers of the hub with this ID have put there.
 pub(crate) type Withdraw = fn(Client, String) -> BoxFuture<'static, Result<(), Error>>;
 
 /// The registry. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Members(Arc<Shared>);
+pub(crate) struct Registry(Arc<Shared>);
 
 struct Shared {
     hub: Client,
@@ -98,7 +95,7 @@ struct Shared {
     withdraw: Withdraw,
     hub_id: String,
     scope: Scope,
-    snapshot: Sender<Snapshot>,
+    snapshot: Sender<MemberMap>,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     /// The name under which each cluster ID is a member.
     claims: Mutex<BTreeMap<String, String>>,
@@ -113,7 +110,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-impl Members {
+impl Registry {
     /// Follows the hub's Clusters until `scope` is cancelled. Resolves once all of them are known.
     pub(crate) async fn watch(hub: &Client, connect: Connect, withdraw: Withdraw, scope: &Scope) -> Self {
         let mut backoff = Backoff::new(START_RETRY_MIN, START_RETRY_MAX, hub.env().random.clone());
@@ -156,16 +153,16 @@ impl Members {
         members
     }
 
-    pub fn snapshot(&self) -> Snapshot {
+    pub(crate) fn snapshot(&self) -> MemberMap {
         Arc::clone(&self.0.snapshot.borrow())
     }
 
-    pub fn get(&self, name: &str) -> Option<Member> {
+    pub(crate) fn get(&self, name: &str) -> Option<MemberCluster> {
         self.0.snapshot.borrow().get(name).cloned()
     }
 
     /// Changes whenever a Cluster or its reachability does.
-    pub fn subscribe(&self) -> Receiver<Snapshot> {
+    pub(crate) fn subscribe(&self) -> Receiver<MemberMap> {
         self.0.snapshot.subscribe()
     }
 
@@ -175,11 +172,6 @@ impl Members {
 
     pub(crate) fn link(&self, name: &str) -> Option<Arc<Link>> {
         self.0.links.lock().get(name).cloned()
-    }
-
-    /// `spec.encrypt` of a Cluster, if it is set. It is at least as new as the last snapshot.
-    pub(crate) fn encrypts(&self, name: &str) -> Option<bool> {
-        self.link(name).and_then(|link| *link.encrypts.lock())
     }
 
     pub(crate) fn strain(&self, name: &str) -> Arc<capacity::Strain> {
@@ -192,11 +184,11 @@ impl Members {
     }
 
     /// The member of a link, unless its Cluster is gone or has been created anew.
-    fn of(&self, link: &Link) -> Option<Member> {
+    fn of(&self, link: &Link) -> Option<MemberCluster> {
         self.get(&link.name).filter(|member| member.cluster.metadata.uid == link.uid)
     }
 
-    fn update(&self, link: &Link, change: impl FnOnce(&mut Member)) {
+    fn update(&self, link: &Link, change: impl FnOnce(&mut MemberCluster)) {
         self.0.snapshot.send_modify(|members| {
             let member = Arc::make_mut(members).get_mut(&link.name);
             if let Some(member) = member.filter(|member| member.cluster.metadata.uid == link.uid) {
@@ -233,11 +225,10 @@ impl Members {
 
     fn insert(&self, object: Value) {
         let recorded = Recorded::of(&object);
-        let Ok(cluster) = object::whole::<Cluster>(&object).map(Arc::new) else { return };
-        let (name, encrypts) = (cluster.name().to_owned(), object["spec"]["encrypt"].as_bool());
+        let Ok(cluster) = object::whole::<ClusterInfo>(&object).map(Arc::new) else { return };
+        let name = cluster.name().to_owned();
         match self.link(&name) {
             Some(link) if link.uid == cluster.metadata.uid => {
-                *link.encrypts.lock() = encrypts;
                 let mut respecified = false;
                 self.update(&link, |member| {
                     respecified = member.cluster.metadata.generation != cluster.metadata.generation;
@@ -252,11 +243,10 @@ impl Members {
             None => {}
         }
         let link = Link::new(&cluster);
-        *link.encrypts.lock() = encrypts;
         let left = self.0.scope.token().child_token();
         let since = self.0.hub.env().clock.now();
         let error = "it has not been probed".to_owned();
-        let member = Member { cluster, client: link.client(), reach: Reach::Unknown, since, error, left };
+        let member = MemberCluster { cluster, client: link.client(), reach: Reach::Unknown, since, error, left };
         self.0.links.lock().insert(name.clone(), Arc::clone(&link));
         self.0.snapshot.send_modify(|members| drop(Arc::make_mut(members).insert(name, member.clone())));
         self.0.scope.spawn_until_cancelled("member", self.clone().follow(member, link, recorded));
@@ -272,7 +262,7 @@ impl Members {
         });
     }
 
-    async fn follow(self, member: Member, link: Arc<Link>, recorded: Recorded) {
+    async fn follow(self, member: MemberCluster, link: Arc<Link>, recorded: Recorded) {
         let closing = link.close_on_drop();
         let observed = Mutex::new(report::Observed::default());
         let rest = api_client(member.client.clone(), self.0.hub.env().clone());

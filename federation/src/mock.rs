@@ -9,7 +9,7 @@ use quorate_env::{Env, Scope};
 use serde_json::Value;
 
 use crate::client::{Client, api_client};
-use crate::members::Members;
+use crate::members::Registry;
 
 /// `answer` gets the method, the path with its query, and the body. It returns a status code and a body.
 pub(crate) fn server(answer: impl Fn(&Method, &str, Value) -> (u16, Value) + Send + Sync + 'static) -> Client {
@@ -32,6 +32,6 @@ pub(crate) fn server(answer: impl Fn(&Method, &str, Value) -> (u16, Value) + Sen
 }
 
 /// The registry of a hub whose Clusters need no probes.
-pub(crate) async fn members(hub: &Client, scope: &Scope) -> Members {
-    Members::watch(hub, Arc::new(|_| Err("no network".to_owned())), crate::services::withdraw_from, scope).await
+pub(crate) async fn members(hub: &Client, scope: &Scope) -> Registry {
+    Registry::watch(hub, Arc::new(|_| Err("no network".to_owned())), crate::services::withdraw_from, scope).await
 }

@@ -56,7 +56,7 @@ use crate::client::{Client, Error, Request, text};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::start_propagation as start;
 use crate::config::Config;
-use crate::members::Members;
+use crate::members::Registry;
 use crate::placement::policy::PolicyName;
 
 /// Set to "true" on every copy.
@@ -73,7 +73,7 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Propagates until the scope is cancelled. `hub` must be fenced by the leader's term.
-pub(crate) fn spawn(hub: Client, members: Members, config: &Config, scope: &Scope) {
+pub(crate) fn spawn(hub: Client, members: Registry, config: &Config, scope: &Scope) {
     let (tasks, autoscaled, fetch) = (scope.clone(), config.autoscaled.clone(), Arc::clone(&config.fetch));
     scope.spawn_lasting_until_cancelled("placement", async move {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env().random.clone());

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Error, Resource, text};
-use crate::cluster::{self, Cluster, GROUP, NAMESPACE};
+use crate::cluster::{self, ClusterInfo, GROUP, NAMESPACE};
 use crate::credentials;
 
 const PREFIX: &str = "qfa1.";
@@ -63,9 +63,10 @@ impl std::fmt::Debug for Token {
 
 impl Token {
     /// Issues a token for `cluster`, and revokes an earlier one that is unused.
-    pub async fn create(
+    #[doc(hidden)]
+    pub async fn for_cluster(
         hub: &Client,
-        cluster: &Cluster,
+        cluster: &ClusterInfo,
         address: HubAddress,
         lifetime: Duration,
     ) -> Result<Self, Error> {
@@ -104,7 +105,7 @@ pub(crate) fn account_name(cluster: &str) -> String {
 /// Lets only `subject` POST to these subresources of one Cluster, until the Cluster is deleted.
 pub(crate) async fn grant(
     hub: &Client,
-    cluster: &Cluster,
+    cluster: &ClusterInfo,
     role: &str,
     resources: &[&str],
     subject: Value,

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::client::{Client, escape};
 use crate::cluster::{ALL, GROUP};
-use crate::members::{Member, Members};
+use crate::members::{MemberCluster, Registry};
 use crate::routes::{Answer, Call, Routes};
 use crate::{relay, token};
 
@@ -34,14 +34,14 @@ const REQUESTS_MAX: usize = 2048;
 
 #[derive(Clone)]
 struct View {
-    members: Members,
+    members: Registry,
     env: Env,
     scope: Scope,
     requests: Arc<Semaphore>,
 }
 
 /// Serves the subresource until `scope` is cancelled.
-pub(crate) fn serve(routes: &Routes, hub: &Client, members: &Members, scope: &Scope) {
+pub(crate) fn serve(routes: &Routes, hub: &Client, members: &Registry, scope: &Scope) {
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
     let view = View { members: members.clone(), env: hub.env().clone(), scope: scope.part("view"), requests };
     routes.serve("proxy", scope, Arc::new(move |call| view.clone().handle(call).boxed()));
@@ -74,7 +74,13 @@ impl View {
     }
 
     /// Passes the request to `path` of one member, as it is.
-    async fn forward(&self, member: &Member, path: &str, mut call: Call, permit: OwnedSemaphorePermit) -> Answer {
+    async fn forward(
+        &self,
+        member: &MemberCluster,
+        path: &str,
+        mut call: Call,
+        permit: OwnedSemaphorePermit,
+    ) -> Answer {
         let identity = impersonation(&call)?;
         call.request.headers_mut().extend(identity);
         let query = call.request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();

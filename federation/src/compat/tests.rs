@@ -9,7 +9,8 @@ use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
 use crate::cluster::{self, CLUSTERS, Cluster};
-use crate::members::Members;
+use crate::members::{Members, Reach};
+use crate::placement::fleet::{Candidate, Health};
 use crate::propagate::explain::{Stored, explain, find_kind};
 use crate::rest::{self, Error, Rest};
 use crate::token::{HubAddress, Token};
@@ -140,5 +141,28 @@ async fn each_controller_starts() {
     for path in ["/clusters?", "/placements?", "/leases?", "/serviceexports?", "services-api"] {
         assert!(log.lock().iter().any(|line| line.contains(path)), "{path}");
     }
+    scope.cancel();
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_hold_the_released_cluster_and_report_changes() {
+    let spec = json!({"mode": "Agent", "region": "west", "weight": 3, "encrypt": true});
+    let object = json!({"metadata": {"name": "eu", "uid": "1", "resourceVersion": "1"}, "spec": spec});
+    let (rest, _log) = server(200, json!({"metadata": {"uid": "hub", "resourceVersion": "1"}, "items": [object]}));
+    let scope = Scope::root("test");
+    let members = Members::start(&rest, &scope).await;
+    assert_eq!(members.registry.get("eu").unwrap().cluster.spec.encrypt, Some(true));
+
+    let cluster: Cluster = serde_json::from_value(object).unwrap();
+    assert_eq!(*members.get("eu").unwrap().cluster, cluster);
+    assert_eq!(*members.snapshot()["eu"].cluster, cluster);
+    let candidate = Candidate::new(&cluster, Health::Reachable);
+    assert_eq!((candidate.region.as_str(), candidate.ring_weight), ("west", 3));
+    assert!(fencing::refusal(&cluster).unwrap().contains("the hub has not reached it"));
+
+    // No agent connects.
+    let mut updates = members.subscribe();
+    let lost = updates.wait_for(|snapshot| snapshot["eu"].reach == Reach::Unreachable);
+    assert!(rest.env.clock.timeout(Duration::from_secs(300), lost).await.unwrap().is_ok());
     scope.cancel();
 }

@@ -13,7 +13,7 @@ use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Clock};
 use serde_json::{Value, json};
 
-use super::Members;
+use super::Registry;
 use super::link::Link;
 use super::report::Observed;
 use super::secret::{Origin, Stored};
@@ -77,7 +77,7 @@ pub(super) fn name(link: &Link, stored: &Stored) -> String {
 }
 
 /// Runs until it is dropped. A new leader renews at once, because it cannot know the token's age.
-pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>) {
+pub(super) async fn run(members: &Registry, link: &Link, observed: &Mutex<Observed>) {
     let env = members.0.hub.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     let (mut secret, mut replaced, mut renewed) = (String::new(), String::new(), None::<Renewed>);
@@ -118,7 +118,7 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
     }
 }
 
-async fn renew(members: &Members, account: &str, proven: &Proven) -> Result<Validity, Error> {
+async fn renew(members: &Registry, account: &str, proven: &Proven) -> Result<Validity, Error> {
     let Proven { stored, member, .. } = proven;
     if stored.origin == Origin::ToExchange {
         Box::pin(create(member, account, &members.0.hub_id)).await?;

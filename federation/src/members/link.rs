@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::capacity::Strain;
 use super::timers::Marks;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterInfo;
 use crate::relay;
 use crate::routes::{Body, BoxError};
 
@@ -25,8 +25,6 @@ pub(crate) struct Link {
     pub(super) probed: Notify,
     pub(super) marks: Mutex<Marks>,
     pub(super) strain: Mutex<Arc<Strain>>,
-    /// `spec.encrypt` of the Cluster, for which the released type has no field.
-    pub(crate) encrypts: Mutex<Option<bool>>,
     reload: AtomicBool,
     /// A client whose server's identity has been checked, or why there is none.
     state: Mutex<Result<Open, String>>,
@@ -57,7 +55,7 @@ impl Drop for Closing {
 }
 
 impl Link {
-    pub(super) fn new(cluster: &Cluster) -> Arc<Self> {
+    pub(super) fn new(cluster: &ClusterInfo) -> Arc<Self> {
         Arc::new(Self {
             name: cluster.name().to_owned(),
             uid: cluster.metadata.uid.clone(),
@@ -66,7 +64,6 @@ impl Link {
             probed: Notify::new(),
             marks: Mutex::default(),
             strain: Mutex::default(),
-            encrypts: Mutex::default(),
             reload: AtomicBool::new(false),
             state: Mutex::new(Err("it has not been probed".to_owned())),
             last_client: Mutex::default(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_env::GraceClock;
 use quorate_env::clock::Instant;
 
-use super::{Members, Reach, Snapshot};
+use super::{MemberMap, Reach, Registry};
 use crate::client::{Error, text};
 use crate::cluster::{self, CLUSTERS};
 
@@ -47,7 +47,7 @@ impl Listening {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn run(members: &Members) {
+pub(super) async fn run(members: &Registry) {
     let clock = &members.0.hub.env().clock;
     loop {
         let asked = clock.now();
@@ -62,7 +62,7 @@ pub(super) async fn run(members: &Members) {
 }
 
 /// A read needs a quorum. A lost member's Cluster has just been written, so it also shows a watch that lags.
-async fn check(members: &Members) -> Result<(), Error> {
+async fn check(members: &Registry) -> Result<(), Error> {
     let (hub, snapshot) = (&members.0.hub, members.snapshot());
     let lost = snapshot.values().filter(|member| member.reach == Reach::Unreachable);
     let Some(name) = lost.max_by_key(|member| member.since).map(|member| member.cluster.name()) else {
@@ -72,7 +72,7 @@ async fn check(members: &Members) -> Result<(), Error> {
     let revision = |text: &str| text.parse::<u64>().unwrap_or_default();
     let stored = stored.map_or(u64::MAX, |stored| revision(text(&stored, "/metadata/resourceVersion")));
     let is_current =
-        |all: &Snapshot| all.get(name).is_none_or(|it| revision(&it.cluster.metadata.resource_version) >= stored);
+        |all: &MemberMap| all.get(name).is_none_or(|it| revision(&it.cluster.metadata.resource_version) >= stored);
     drop(members.subscribe().wait_for(is_current).await);
     Ok(())
 }

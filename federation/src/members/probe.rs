@@ -15,10 +15,10 @@ use super::health::{Health, Problem};
 use super::link::Link;
 use super::report::{Observed, Recorded, Verdict};
 use super::timers::Marks;
-use super::{Member, Members, Reach};
+use super::{MemberCluster, Reach, Registry};
 use crate::addresses;
 use crate::client::{Client, api_client};
-use crate::cluster::{self, Cluster, Mode};
+use crate::cluster::{self, ClusterInfo, Mode};
 use crate::credentials::validity::Validity;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const REFRESH_PROBES: u32 = 30;
 const SERVERS_PROBES: u32 = 5;
 
 struct Prober<'a> {
-    members: &'a Members,
+    members: &'a Registry,
     link: &'a Link,
     observed: &'a Mutex<Observed>,
     direct: Direct,
@@ -44,7 +44,7 @@ struct Prober<'a> {
 }
 
 /// Runs until the Cluster is gone.
-pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>, recorded: Recorded) {
+pub(super) async fn run(members: &Registry, link: &Link, observed: &Mutex<Observed>, recorded: Recorded) {
     let env = members.0.hub.env();
     let Some(first) = members.of(link) else { return };
     let was_ready = first.cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
@@ -86,7 +86,7 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
 }
 
 impl Prober<'_> {
-    fn publish(&self, member: &Member, problem: Option<Problem>) {
+    fn publish(&self, member: &MemberCluster, problem: Option<Problem>) {
         let (members, link, health) = (self.members, self.link, &self.health);
         let is_busy = health.reach == Reach::Reachable && problem.as_ref().is_some_and(|it| it.reason == BUSY);
         if problem.is_some() && !is_busy && health.reach != Reach::Unreachable {
@@ -122,7 +122,7 @@ impl Prober<'_> {
         }
     }
 
-    fn outlook(&self, cluster: &Cluster) -> Option<Outlook> {
+    fn outlook(&self, cluster: &ClusterInfo) -> Option<Outlook> {
         let now = self.members.0.hub.env().clock.wall();
         if cluster.spec.mode == Mode::Agent {
             return Some(expiry::of_agent(cluster.name(), Validity::of_agent(cluster)?, now));
@@ -134,7 +134,7 @@ impl Prober<'_> {
     }
 
     /// Opens the link if the member answers and is the right cluster.
-    async fn probe(&mut self, cluster: &Cluster) -> Result<(), Problem> {
+    async fn probe(&mut self, cluster: &ClusterInfo) -> Result<(), Problem> {
         let env = self.members.0.hub.env().clone();
         let refresh =
             self.link.take_reload() || self.probes_until_refresh == 0 || self.generation != cluster.metadata.generation;
@@ -213,7 +213,7 @@ impl Prober<'_> {
     }
 
     /// The API server turns an invalid certificate away before the tunnel, so that agent only seems to be silent.
-    fn no_agent(&self, cluster: &Cluster) -> Problem {
+    fn no_agent(&self, cluster: &ClusterInfo) -> Problem {
         let (name, now) = (cluster.name(), self.members.0.hub.env().clock.wall());
         let was_silent = self.health.is_silent || self.lost_before.is_some();
         if let Some(validity) = Validity::of_agent(cluster).filter(|it| !was_silent && !it.contains(now)) {

@@ -7,7 +7,7 @@ use quorate_env::Backoff;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Members;
+use super::Registry;
 use super::account::{self, Proven};
 use super::capacity::Capacity;
 use super::expiry::Outlook;
@@ -16,7 +16,7 @@ use super::link::Link;
 use super::timers::Silence;
 use super::withdrawal::Account;
 use crate::client::{Client, Error, Severity, condition, items, record_event, text};
-use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, Cluster, DeletionPolicy};
+use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, ClusterInfo, DeletionPolicy};
 use crate::credentials;
 
 const FIELD_MANAGER: &str = "federation-members";
@@ -79,7 +79,7 @@ pub(super) struct Verdict {
 }
 
 /// Runs until the Cluster is gone.
-pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>) {
+pub(super) async fn run(members: &Registry, link: &Link, observed: &Mutex<Observed>) {
     let hub = &members.0.hub;
     // The status as last written, which may be newer than the registry's.
     let mut written = Value::Null;
@@ -107,7 +107,7 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
 
 async fn write(
     hub: &Client,
-    cluster: &Cluster,
+    cluster: &ClusterInfo,
     written: &mut Value,
     verdict: &Verdict,
     capacity: Option<Value>,
@@ -196,7 +196,7 @@ fn news<'a>(previous: &Value, status: &'a Value) -> Vec<&'a Value> {
 }
 
 /// Setting the policy back to Orphan also releases a Cluster whose copies cannot be deleted.
-async fn keep_finalizer(hub: &Client, cluster: &Cluster) -> Result<(), Error> {
+async fn keep_finalizer(hub: &Client, cluster: &ClusterInfo) -> Result<(), Error> {
     let mut finalizers = cluster.metadata.finalizers.clone();
     match (cluster.spec.deletion_policy, finalizers.iter().any(|name| name == COPIES_FINALIZER)) {
         (DeletionPolicy::Delete, false) if !cluster.is_leaving() => finalizers.push(COPIES_FINALIZER.to_owned()),

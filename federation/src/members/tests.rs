@@ -15,7 +15,7 @@ async fn pass(seconds: u64) {
     quorate_env::Clock::real().sleep(Duration::from_secs(seconds)).await;
 }
 
-fn silent_seconds(members: &Members) -> Option<u64> {
+fn silent_seconds(members: &Registry) -> Option<u64> {
     members.timers(&members.get("eu").unwrap()).silent.map(|silent| silent.as_secs())
 }
 

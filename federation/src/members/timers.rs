@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::health::Health;
 use super::report::Recorded;
-use super::{Member, Members, Reach};
-use crate::cluster::Cluster;
+use super::{MemberCluster, Reach, Registry};
+use crate::cluster::ClusterInfo;
 
 /// A silence is recorded in steps, until it is longer than the brake's window.
 const STEP_SECONDS: i64 = 5;
@@ -43,26 +43,26 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    pub(super) fn new(members: &Members, health: &Health, lost_before: Option<i64>) -> Self {
+    pub(super) fn new(members: &Registry, health: &Health, lost_before: Option<i64>) -> Self {
         let silent = (health.reach == Reach::Unreachable && health.is_silent).then_some(health.last_contact);
         let lost = silent.map(|since| lost_before.unwrap_or_else(|| members.count_at(since)));
         Self { steady: (health.reach == Reach::Reachable).then_some(health.since), silent, lost }
     }
 
-    pub(super) fn silence(self, members: &Members) -> Option<Silence> {
+    pub(super) fn silence(self, members: &Registry) -> Option<Silence> {
         let from = self.lost?;
         let lasted = members.count_at(members.now()).saturating_sub(from).clamp(0, RECORDED_SECONDS_MAX);
         Some(Silence { from, to: from.saturating_add(lasted / STEP_SECONDS * STEP_SECONDS) })
     }
 }
 
-impl Members {
+impl Registry {
     /// The time for the hub's timers. It skips stalls, and is comparable only with itself.
     pub(crate) fn now(&self) -> Instant {
         self.reading().now
     }
 
-    pub(crate) fn timers(&self, member: &Member) -> Timers {
+    pub(crate) fn timers(&self, member: &MemberCluster) -> Timers {
         let marks = self.link(member.cluster.name()).map(|link| *link.marks.lock()).unwrap_or_default();
         let now = self.now();
         let lost = |from: i64| Duration::from_secs(self.count_at(now).saturating_sub(from).max(0).unsigned_abs());
@@ -84,7 +84,7 @@ impl Members {
     }
 
     /// When an earlier leader lost the member. Releases without `status.silence` have left only a wall time.
-    pub(super) fn lost_before(&self, cluster: &Cluster, recorded: &Recorded) -> Option<i64> {
+    pub(super) fn lost_before(&self, cluster: &ClusterInfo, recorded: &Recorded) -> Option<i64> {
         recorded.silence.map(|silence| silence.from).or_else(|| {
             let ready =
                 cluster.condition("Ready").filter(|it| matches!(&*it.reason, "Unreachable" | "AgentNotConnected"));

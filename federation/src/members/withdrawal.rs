@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::link::Link;
 use super::secret::{Origin, Stored};
-use super::{Members, account};
+use super::{Registry, account};
 use crate::client::{Client, Error, Severity, record_event};
 use crate::cluster::{self, API_VERSION, NAMESPACE, SECRETS};
 use crate::credentials::{REVOKED_REASON, account_binding};
@@ -33,7 +33,7 @@ pub(super) struct Account {
 }
 
 /// `id` is the cluster's identity. If it joins again, under any name, its services stay.
-pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, account): (&Client, Option<Account>)) {
+pub(super) async fn run(members: &Registry, link: &Link, id: &str, (member, account): (&Client, Option<Account>)) {
     let mut unreported = account.as_ref().filter(|account| account.is_in_use);
     let mut must_revoke = unreported.is_some();
     let (clock, name) = (&member.env().clock, link.name.as_str());
@@ -86,7 +86,7 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
 }
 
 /// `quorate federation leave` waits for the Event.
-async fn revoke(members: &Members, link: &Link, member: &Client, account: &str) -> Result<(), Error> {
+async fn revoke(members: &Registry, link: &Link, member: &Client, account: &str) -> Result<(), Error> {
     if !is_used_again(members, account).await? && account::revoke(member, account).await? {
         let message = format!("the hub has revoked its ServiceAccount {NAMESPACE}/{account} in the member");
         record_event(&members.0.hub, &subject(link), Severity::Normal, REVOKED_REASON, &message).await;
@@ -95,7 +95,7 @@ async fn revoke(members: &Members, link: &Link, member: &Client, account: &str) 
 }
 
 /// A Cluster that was applied again with its old Secret has the same account.
-async fn is_used_again(members: &Members, account: &str) -> Result<bool, Error> {
+async fn is_used_again(members: &Registry, account: &str) -> Result<bool, Error> {
     let current = Arc::clone(&members.0.snapshot.borrow());
     for secret in current.values().filter_map(|member| member.cluster.spec.secret_ref.as_ref()) {
         let stored = members.0.hub.get(&SECRETS.path(NAMESPACE, &secret.name)).await?.as_ref().and_then(Stored::of);
@@ -107,7 +107,7 @@ async fn is_used_again(members: &Members, account: &str) -> Result<bool, Error> 
 }
 
 /// For a user who deleted the Cluster with kubectl. The next leader has no credential with which to go on.
-async fn report_unrevoked(members: &Members, link: &Link, account: &str, error: &Error) {
+async fn report_unrevoked(members: &Registry, link: &Link, account: &str, error: &Error) {
     let message = format!(
         "the hub's ServiceAccount {NAMESPACE}/{account} is not revoked, and is still a cluster-admin in the member; \
          run `kubectl delete clusterrolebinding {}` there. The hub retries only while its present leader runs: {error}",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::DRAIN_TAINT;
 use super::ring::Ring;
-use crate::cluster::{Cluster, Taint};
+use crate::cluster::{ClusterInfo, Taint};
 
 /// How long a cluster must be reachable without a break before an automatic failback.
 pub const STABLE_AFTER: Duration = Duration::from_secs(300);
@@ -36,7 +36,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    pub fn new(cluster: &Cluster, health: Health) -> Self {
+    pub(crate) fn of(cluster: &ClusterInfo, health: Health) -> Self {
         let free = &cluster.status.free;
         Self {
             name: cluster.name().to_owned(),
@@ -45,7 +45,7 @@ impl Candidate {
             taints: cluster.spec.taints.clone(),
             ring_weight: cluster.spec.weight.unwrap_or(1),
             capacity: u32::try_from(free.milli_cpu().min(free.memory_bytes() >> 20).max(0)).unwrap_or(u32::MAX),
-            fencing_refusal: crate::fencing::refusal(cluster),
+            fencing_refusal: crate::fencing::refusal_of(cluster),
             health,
         }
     }

@@ -146,13 +146,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::Cluster;
+    use crate::cluster::ClusterInfo;
     use crate::placement::fleet::{Candidate, Health};
 
     #[test]
     fn an_upgrade_does_not_move_what_an_earlier_release_pinned_in_spite_of_move_claims() {
-        let candidate =
-            |name: &str| Candidate { name: name.to_owned(), ..Candidate::new(&Cluster::default(), Health::Reachable) };
+        let candidate = |name: &str| Candidate {
+            name: name.to_owned(),
+            ..Candidate::of(&ClusterInfo::default(), Health::Reachable)
+        };
         let fleet = Fleet::new(vec![candidate("eu"), candidate("us")], false);
         let spec = json!({"clusters": {"names": ["us"]}, "moveClaims": true});
         let mut policy = Policy::parse(&json!({"metadata": {"namespace": "shop", "name": "shop"}, "spec": spec}));

@@ -12,7 +12,7 @@ use super::report::{Report, Row, State};
 use super::template::Template;
 use super::worker::scale_target;
 use crate::client::{Client, Error};
-use crate::cluster::{CLUSTERS, Cluster};
+use crate::cluster::{CLUSTERS, ClusterInfo};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{explain, find_kind};
 use crate::placement::DECISIONS;
@@ -77,7 +77,7 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
     }
     units.sort_by_key(|(policy, stored)| policy.as_ref().map(|policy| policy.precedence(Some(stored.spec.since))));
     let clusters = hub.list(&CLUSTERS, "", "").await?.items;
-    let clusters: Vec<Cluster> = clusters.iter().filter_map(|cluster| crate::object::whole(cluster).ok()).collect();
+    let clusters: Vec<ClusterInfo> = clusters.iter().filter_map(|cluster| crate::object::whole(cluster).ok()).collect();
     let Some((key, kind)) = &object else {
         let sections = units.iter().map(|(policy, stored)| of_namespace(policy.as_ref(), stored, &clusters));
         return Ok(sections.collect());
@@ -161,7 +161,7 @@ fn section(subject: &str, policy: &Policy, stored: &Stored) -> Section {
     }
 }
 
-fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[Cluster]) -> Section {
+fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[ClusterInfo]) -> Section {
     let Decision { namespace, placement, .. } = &stored.spec;
     let rows = stored.status.clusters.iter().map(|row| cells(row, "")).collect();
     let Some(policy) = policy else {
@@ -205,11 +205,11 @@ fn of_object(template: &Template, policy: &Policy, stored: &Stored) -> Section {
     section
 }
 
-fn add_unused(section: &mut Section, policy: &Policy, stored: &Stored, clusters: &[Cluster]) {
+fn add_unused(section: &mut Section, policy: &Policy, stored: &Stored, clusters: &[ClusterInfo]) {
     for cluster in clusters {
         if !section.rows.iter().any(|row| row[0] == cluster.name()) {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-            let candidate = Candidate::new(cluster, if is_ready { Health::Reachable } else { Health::Lost(None) });
+            let candidate = Candidate::of(cluster, if is_ready { Health::Reachable } else { Health::Lost(None) });
             let mut why = passed_over(&policy.spec, &stored.spec, &candidate);
             if is_ready && cluster.lacks_ready_nodes() {
                 why.push_str("; it has no ready node");

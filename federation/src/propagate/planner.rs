@@ -41,7 +41,7 @@ use super::{Dirty, Hub, restore};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error, Resource};
 use crate::fetch::{self, Fetch};
-use crate::members::Members;
+use crate::members::Registry;
 use crate::object::{self, Meta};
 use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decide::Note;
@@ -99,7 +99,7 @@ type Units = BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>;
 
 pub(super) struct Planner {
     hub: Arc<Hub>,
-    members: Members,
+    members: Registry,
     scope: Scope,
     store: Store,
     definitions: Cache,
@@ -156,7 +156,7 @@ fn watch_policies(hub: &Arc<Hub>, resource: Resource, scope: &Scope) -> Cache {
 }
 
 /// Reads the stored decisions, and names those that do not decode. They are not watched: the leader is their only writer.
-async fn load_units(rest: &Client, members: &Members) -> Result<(Units, BTreeSet<String>), Error> {
+async fn load_units(rest: &Client, members: &Registry) -> Result<(Units, BTreeSet<String>), Error> {
     let (mut units, mut undecodable) = (Units::new(), BTreeSet::new());
     for object in rest.list(&DECISIONS, "", "").await?.items {
         let (Ok(meta), Ok(stored)) = (Meta::of(&object), object::spec::<Record>(&object)) else {
@@ -186,7 +186,7 @@ async fn load_units(rest: &Client, members: &Members) -> Result<(Units, BTreeSet
 }
 
 impl Planner {
-    pub(super) async fn load(rest: &Client, members: &Members, scope: &Scope) -> Result<Self, Error> {
+    pub(super) async fn load(rest: &Client, members: &Registry, scope: &Scope) -> Result<Self, Error> {
         let hub = Arc::new(Hub::new(rest).await?);
         let (units, undecodable) = Box::pin(load_units(rest, members)).await?;
         let stored_revisions = revision::list(rest).await?;

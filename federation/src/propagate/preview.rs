@@ -14,7 +14,7 @@ use super::template::Template;
 use super::worker::scale_target;
 use super::{marks, release, shares};
 use crate::client::{Client, Error, Request, text};
-use crate::cluster::{CLUSTERS, Cluster, Taint, TaintEffect};
+use crate::cluster::{CLUSTERS, ClusterInfo, Taint, TaintEffect};
 use crate::object;
 use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decision::Decision;
@@ -109,12 +109,13 @@ impl World {
             before.extend(hub.list(&resource, "", "").await?.items.into_iter().map(|it| (Policy::parse(&it).name, it)));
         }
         let clusters = hub.list(&CLUSTERS, "", "").await?.items;
-        let clusters = clusters.iter().filter_map(|it| object::whole::<Cluster>(it).ok()).filter(|it| !it.is_leaving());
-        let clusters: Vec<Cluster> = clusters.collect();
+        let clusters =
+            clusters.iter().filter_map(|it| object::whole::<ClusterInfo>(it).ok()).filter(|it| !it.is_leaving());
+        let clusters: Vec<ClusterInfo> = clusters.collect();
         let idle = clusters.iter().filter(|it| it.lacks_ready_nodes()).map(|it| it.name().to_owned()).collect();
         let candidates = clusters.into_iter().map(|cluster| {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-            Candidate::new(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
+            Candidate::of(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
         });
         let fleet = Fleet::new(candidates.collect(), false);
         let records = hub.list(&DECISIONS, "", "").await?.items;

@@ -19,8 +19,8 @@ use super::tunnel_writer::TunnelWriter;
 use super::worker::{Dirty, Queue, Worker};
 use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, hub_status, outdated, properties};
 use crate::client::{Client, Resource, api_client};
-use crate::cluster::{API_VERSION, Cluster};
-use crate::members::{Member, Members};
+use crate::cluster::{API_VERSION, ClusterInfo};
+use crate::members::{MemberCluster, Registry};
 use crate::watcher::Source;
 
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
@@ -29,7 +29,7 @@ const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
 type Shared = Arc<Mutex<Directory>>;
 
 /// Starts the hub's tasks for multi-cluster services in `scope`.
-pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
+pub(crate) fn spawn(hub: &Client, members: &Registry, scope: &Scope) {
     let directory = Shared::default();
     let (rest, roles) = (hub.clone(), &[definitions::ROLES]);
     scope.spawn_until_cancelled("service-roles", async move { definitions::install(&rest, roles).await });
@@ -54,8 +54,8 @@ pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
 
 /// Starts and stops the tasks of members. `running` holds the UID and the scope of each.
 fn follow(
-    members: &BTreeMap<String, Member>,
-    registry: &Members,
+    members: &BTreeMap<String, MemberCluster>,
+    registry: &Registry,
     running: &mut BTreeMap<String, (String, Scope)>,
     shared: &Shared,
     hub: &Client,
@@ -74,7 +74,7 @@ fn follow(
         stays
     });
     for (name, member) in members.iter().filter(|(_, member)| !member.cluster.is_leaving()) {
-        let settings = settings(&member.cluster, registry.encrypts(name));
+        let settings = settings(&member.cluster);
         if let Some(excluded) = directory.excluded.get_mut(name) {
             *excluded = settings;
             continue;
@@ -96,19 +96,19 @@ fn follow(
     }
 }
 
-fn settings(cluster: &Cluster, encrypt: Option<bool>) -> Settings {
+fn settings(cluster: &ClusterInfo) -> Settings {
     Settings {
         region: cluster.spec.region.clone(),
         network: cluster.spec.network.clone(),
         import_only: cluster.spec.import_only,
         egress_ranges: cluster.spec.egress_ranges.clone(),
         upstream: cluster.status.distribution == "Kubernetes",
-        encrypt,
+        encrypt: cluster.spec.encrypt,
     }
 }
 
 /// Runs the tasks of one member while this hub owns its services.
-async fn serve(member: Member, registry: Members, hub: Client, shared: Shared, parent: Scope) {
+async fn serve(member: MemberCluster, registry: Registry, hub: Client, shared: Shared, parent: Scope) {
     let (name, rest) = (member.cluster.name(), api_client(member.client.clone(), hub.env().clone()));
     definitions::install(&rest, definitions::MEMBER).await;
     let mut ownership = Ownership::new(rest.clone(), registry.hub_id());
@@ -129,12 +129,12 @@ async fn serve(member: Member, registry: Members, hub: Client, shared: Shared, p
     }
 }
 
-fn reference(cluster: &Cluster) -> Value {
+fn reference(cluster: &ClusterInfo) -> Value {
     let metadata = json!({"name": cluster.name(), "uid": cluster.metadata.uid});
     json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata})
 }
 
-async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
+async fn run(cluster: Arc<ClusterInfo>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
     let object = reference(&cluster);
     let mut tunnels = TunnelWriter::new(&cluster, &hub, &scope);
     let mut watches = Watches::new(&worker.rest, &worker.queue, scope);

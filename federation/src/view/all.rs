@@ -14,7 +14,7 @@ use super::merge::{self, Answers};
 use super::request::{self, Target};
 use super::{View, follow, streams};
 use crate::client::text;
-use crate::members::Member;
+use crate::members::MemberCluster;
 use crate::routes::{self, Answer, Call};
 
 /// The subresources that are opened by POST and change no object.
@@ -30,7 +30,7 @@ pub(super) async fn handle(view: &View, call: Call, permit: OwnedSemaphorePermit
     }
     let snapshot = view.members.snapshot();
     let target = Target::of(&info, &query, &|name| snapshot.contains_key(name));
-    let members: Vec<Member> = snapshot.values().filter(|member| target.includes(member)).cloned().collect();
+    let members: Vec<MemberCluster> = snapshot.values().filter(|member| target.includes(member)).cloned().collect();
     let mut reader = Reader { headers: super::impersonation(&call)?, clock: view.env.clock.clone() };
     if !info.subresource.is_empty() {
         let member = match locate(&reader, members, &target, &info.name).await {
@@ -77,7 +77,7 @@ fn header<'a>(call: &'a Call, name: &str) -> &'a str {
 }
 
 /// It has no warnings: clients cache it, and the request that follows names the missing members.
-async fn discovery(reader: &Reader, members: &[Member], path: &str) -> http::Response<routes::Body> {
+async fn discovery(reader: &Reader, members: &[MemberCluster], path: &str) -> http::Response<routes::Body> {
     let gathered = reader.gather(members, path).await;
     if let Some(refusal) = gathered.refusal() {
         return refusal;
@@ -123,7 +123,12 @@ fn one(mut answers: Answers, target: &Target, command: &str) -> Result<serde_jso
 }
 
 /// The one member that has the object, or the answer if there is not exactly one.
-async fn locate(reader: &Reader, mut members: Vec<Member>, target: &Target, name: &str) -> Result<Member, Box<Answer>> {
+async fn locate(
+    reader: &Reader,
+    mut members: Vec<MemberCluster>,
+    target: &Target,
+    name: &str,
+) -> Result<MemberCluster, Box<Answer>> {
     if target.cluster.is_none() {
         let gathered = reader.gather(&members, &target.path).await;
         if let Some(refusal) = gathered.refusal() {

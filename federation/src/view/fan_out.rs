@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::merge::Answers;
 use crate::client::Error;
-use crate::members::Member;
+use crate::members::MemberCluster;
 use crate::routes::{self, Body, BoxError};
 
 /// A member that has not answered by now is pinged, because a large list may rightly take longer than a second.
@@ -53,7 +53,7 @@ impl From<String> for Failure {
 
 impl Reader {
     /// A successful response, with its body unread.
-    pub(super) async fn open(&self, member: &Member, url: &str) -> Result<Response<Body>, Failure> {
+    pub(super) async fn open(&self, member: &MemberCluster, url: &str) -> Result<Response<Body>, Failure> {
         if !member.is_reachable() {
             return Err(member.error.clone().into());
         }
@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// A member's answer and its content type.
-    pub(super) async fn get(&self, member: &Member, url: &str) -> Result<(Value, Option<HeaderValue>), Failure> {
+    pub(super) async fn get(&self, member: &MemberCluster, url: &str) -> Result<(Value, Option<HeaderValue>), Failure> {
         let reading = Box::pin(async {
             let (head, body) = self.open(member, url).await?.into_parts();
             let body = routes::read_up_to(body, ANSWER_BYTES_MAX).await;
@@ -89,14 +89,14 @@ impl Reader {
     }
 
     /// Resolves only if the member does not answer a ping.
-    async fn falls_silent(&self, member: &Member) {
+    async fn falls_silent(&self, member: &MemberCluster) {
         self.clock.sleep(PING_AFTER).await;
         if self.clock.timeout(PING_TIMEOUT, self.open(member, "/version")).await.is_ok() {
             std::future::pending::<()>().await;
         }
     }
 
-    pub(super) async fn gather(&self, members: &[Member], url: &str) -> Gathered {
+    pub(super) async fn gather(&self, members: &[MemberCluster], url: &str) -> Gathered {
         let mut gathered = Gathered::default();
         for (member, outcome) in members.iter().zip(join_all(members.iter().map(|member| self.get(member, url))).await)
         {

@@ -21,7 +21,7 @@ use super::fan_out::Reader;
 use super::request::{Revisions, Target, decode_revisions};
 use super::{View, merge};
 use crate::client::{escape, text};
-use crate::members::Member;
+use crate::members::MemberCluster;
 use crate::routes::{self, Answer, BoxError};
 
 /// Events that wait for a slow client; beyond that the members' watches wait.
@@ -50,7 +50,7 @@ enum Stop {
 pub(super) async fn start(
     view: &View,
     reader: Reader,
-    members: &[Member],
+    members: &[MemberCluster],
     target: Target,
     query: &Query,
     permit: OwnedSemaphorePermit,
@@ -105,7 +105,7 @@ impl Watch {
     }
 
     /// Resolves when the client's picture of this member cannot be kept right any more.
-    async fn follow(&self, first: Member, mut revision: Option<String>) {
+    async fn follow(&self, first: MemberCluster, mut revision: Option<String>) {
         let env = &self.view.env;
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
         while let Some(member) = self.view.members.get(first.cluster.name()).filter(|_| !first.left.is_cancelled()) {
@@ -122,7 +122,7 @@ impl Watch {
     }
 
     /// Sends every object as added, and returns the revision of the list.
-    async fn list(&self, member: &Member) -> Option<String> {
+    async fn list(&self, member: &MemberCluster) -> Option<String> {
         let mut list = match self.reader.get(member, &self.target.url("")).await {
             Ok((list, _)) => list,
             Err(failure) => {
@@ -150,7 +150,7 @@ impl Watch {
         Some(text(&list, "/metadata/resourceVersion").to_owned())
     }
 
-    async fn resume(&self, member: &Member, revision: &mut String) -> Stop {
+    async fn resume(&self, member: &MemberCluster, revision: &mut String) -> Stop {
         let url = self.target.url(&format!("watch=true&allowWatchBookmarks=true&resourceVersion={}", escape(revision)));
         let mut body = match self.reader.open(member, &url).await {
             Ok(response) => response.into_body(),
@@ -188,7 +188,7 @@ impl Watch {
         Stop::Interrupted
     }
 
-    fn mark(&self, object: &mut Value, member: &Member) {
+    fn mark(&self, object: &mut Value, member: &MemberCluster) {
         merge::mark(object, member.cluster.name());
         if self.target.cluster.is_some() {
             merge::qualify(object, member.cluster.name());

@@ -9,7 +9,7 @@ use quorate_api::query::Query;
 use quorate_api::route::RequestInfo;
 
 use crate::client::escape;
-use crate::members::Member;
+use crate::members::MemberCluster;
 
 /// Names an object's member: as an annotation on every object in the view, and as a term of a label selector.
 pub(super) const CLUSTER_KEY: &str = "federation.quorate.io/cluster";
@@ -72,7 +72,7 @@ impl Target {
         Self { path, cluster, selection }
     }
 
-    pub(super) fn includes(&self, member: &Member) -> bool {
+    pub(super) fn includes(&self, member: &MemberCluster) -> bool {
         self.cluster.as_ref().is_none_or(|name| name == member.cluster.name())
     }
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::client::{api_client, items, text};
 use crate::credentials::validity::Validity;
 use crate::credentials::{EXCHANGE_ANNOTATION, minify};
-use crate::members::Members;
+use crate::members::Registry;
 use crate::members::secret::Stored;
 use crate::routes::BoxError;
 
@@ -96,14 +96,14 @@ impl Fake {
     }
 
     /// Starts a leader's term.
-    pub(super) async fn lead(&self) -> (Members, Scope) {
+    pub(super) async fn lead(&self) -> (Registry, Scope) {
         let (fake, scope) = (self.clone(), Scope::root("term"));
         let hub = crate::mock::server(move |method, path, body| fake.state().hub(method, path, body));
         let fake = self.clone();
         let connect: crate::config::Connect =
             Arc::new(move |kubeconfig: &str| Ok(fake.client(&minify(kubeconfig, None)?)));
         let hub = api_client(hub.kube().clone(), self.env.clone());
-        (Members::watch(&hub, connect, crate::services::withdraw_from, &scope).await, scope)
+        (Registry::watch(&hub, connect, crate::services::withdraw_from, &scope).await, scope)
     }
 
     fn client(&self, kubeconfig: &Value) -> kube::Client {

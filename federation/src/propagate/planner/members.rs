@@ -15,7 +15,7 @@ use crate::client::api_client;
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER};
 use crate::members::capacity::Strain;
 use crate::members::timers::Timers;
-use crate::members::{Member, Reach};
+use crate::members::{MemberCluster, Reach};
 use crate::placement::fleet::{Candidate, Fleet, Health, STABLE_AFTER, brakes};
 use crate::propagate::link::Link;
 use crate::propagate::outbox::{Slot, Written};
@@ -23,7 +23,7 @@ use crate::propagate::worker;
 
 pub(super) struct Peer {
     pub link: Arc<Link>,
-    pub member: Member,
+    pub member: MemberCluster,
     pub strain: Arc<Strain>,
     /// When it last gained its first ready node, or lost its last.
     nodes_changed: Instant,
@@ -55,12 +55,12 @@ impl Peer {
     }
 }
 
-fn is_purging(member: &Member) -> bool {
+fn is_purging(member: &MemberCluster) -> bool {
     member.cluster.is_leaving() && member.cluster.metadata.finalizers.iter().any(|name| name == COPIES_FINALIZER)
 }
 
 /// `thresholds` are the failover times in use. Rounding down to one keeps the fleet the same from tick to tick.
-fn health(member: &Member, timers: Timers, thresholds: &BTreeSet<Duration>) -> Health {
+fn health(member: &MemberCluster, timers: Timers, thresholds: &BTreeSet<Duration>) -> Health {
     let was_ready = member.cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
     match member.reach {
         Reach::Reachable if timers.steady >= STABLE_AFTER => Health::Stable,
@@ -130,7 +130,7 @@ impl Planner {
         let thresholds = self.policies.values().filter_map(|policy| policy.spec.failover_after()).collect();
         let staying = members.values().filter(|member| !member.cluster.is_leaving());
         let candidates: Vec<_> = staying
-            .map(|member| Candidate::new(&member.cluster, health(member, self.members.timers(member), &thresholds)))
+            .map(|member| Candidate::of(&member.cluster, health(member, self.members.timers(member), &thresholds)))
             .collect();
         // A drained cluster is down by the administrator's word, and one that never connected was not lost.
         let counted =
@@ -143,7 +143,7 @@ impl Planner {
     }
 
     /// Returns whether the member has begun or ceased to purge.
-    pub(super) fn follow_member(&mut self, name: &str, member: &Member) -> bool {
+    pub(super) fn follow_member(&mut self, name: &str, member: &MemberCluster) -> bool {
         if !self.peers.contains_key(name) {
             let peer = self.start_worker(name, member);
             self.peers.insert(name.to_owned(), peer);
@@ -170,7 +170,7 @@ impl Planner {
         is_purging(&old) != is_purging(member)
     }
 
-    fn start_worker(&self, name: &str, member: &Member) -> Peer {
+    fn start_worker(&self, name: &str, member: &MemberCluster) -> Peer {
         let rest = api_client(member.client.clone(), self.hub.rest.env().clone());
         let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
@@ -180,7 +180,7 @@ impl Planner {
     }
 
     /// Lets the deletion of a Cluster finish. A failure is retried at the next tick.
-    fn release(&mut self, member: &Member) {
+    fn release(&mut self, member: &MemberCluster) {
         let metadata = &member.cluster.metadata;
         let others: Vec<_> = metadata.finalizers.iter().filter(|name| *name != COPIES_FINALIZER).collect();
         let patch = json!({ "metadata": { "resourceVersion": metadata.resource_version, "finalizers": others } });

@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::server::Server;
 use crate::client::{items, text};
-use crate::cluster::Cluster;
+use crate::cluster::ClusterInfo;
 use crate::members::capacity::Strain;
-use crate::members::{Member, Reach};
+use crate::members::{MemberCluster, Reach};
 use crate::placement::decision;
 use crate::placement::fleet::{Candidate, Health};
 use crate::placement::policy::PolicyName;
@@ -93,8 +93,8 @@ impl Lab {
             if self.drained.contains(name) {
                 cluster["spec"]["taints"] = json!([{"key": crate::placement::DRAIN_TAINT, "effect": "NoExecute"}]);
             }
-            let member = Member {
-                cluster: Arc::new(Cluster::deserialize(&cluster).unwrap()),
+            let member = MemberCluster {
+                cluster: Arc::new(ClusterInfo::deserialize(&cluster).unwrap()),
                 since: rest.env().clock.now(),
                 client: rest.kube().clone(),
                 reach: if is_lost { Reach::Unreachable } else { Reach::Reachable },
@@ -102,7 +102,7 @@ impl Lab {
                 left: CancellationToken::new(),
             };
             let health = if is_lost { Health::Lost(Some(Duration::MAX)) } else { Health::Reachable };
-            candidates.push(Candidate::new(&member.cluster, health));
+            candidates.push(Candidate::of(&member.cluster, health));
             planner.follow_member(name, &member);
             planner.follow_strain(name, self.strains.get(name).cloned().unwrap_or_default());
         }
