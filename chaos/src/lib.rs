@@ -14,6 +14,7 @@
 
 pub mod check;
 pub mod client;
+mod compat;
 pub mod entropy;
 pub mod history;
 pub mod real;

@@ -2,16 +2,14 @@
 
 use std::process::ExitCode;
 
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use quorate_chaos::{real, simulation};
 use quorate_env::answer;
-use quorate_scenario::command::{CleanFlags, ScenarioFlags};
+use quorate_scenario::command::ScenarioFlags;
 
 /// The simulations allocate as much as the members that they hold.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-const CLEAN: &str = "clean";
 
 /// Injects faults into your application or into the store, and checks what must hold. Ends with the line `violations: N`.
 #[derive(Debug, Parser)]
@@ -26,7 +24,7 @@ enum Command {
     /// Test an application under the load, faults and expectations of a scenario file. As root, or with --kubeconfig.
     Scenario(Box<ScenarioFlags>),
     #[command(flatten)]
-    Real(real::command::Command),
+    Real(real::command::RealCommand),
     #[command(flatten)]
     Simulated(simulation::command::Command),
     /// Simulate the whole control plane: API servers, store, scheduler, controllers, nodes and federation
@@ -36,7 +34,7 @@ enum Command {
 
 fn main() -> ExitCode {
     simulation::command::seed_process();
-    match run(&Cli::command().mut_subcommand(CLEAN, CleanFlags::augment_args).get_matches()) {
+    match run(Cli::parse().command) {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => answer::failure(error.as_ref(), &format!("quorate-chaos: {error:#}")),
@@ -44,13 +42,8 @@ fn main() -> ExitCode {
 }
 
 /// Returns the number of violations.
-fn run(matches: &ArgMatches) -> anyhow::Result<usize> {
-    if let Some(clean) = matches.subcommand_matches(CLEAN)
-        && let Some(cleaned) = CleanFlags::from_arg_matches(clean)?.run()
-    {
-        return cleaned.map(|()| 0);
-    }
-    match Cli::from_arg_matches(matches)?.command {
+fn run(command: Command) -> anyhow::Result<usize> {
+    match command {
         Command::Scenario(flags) => flags.run(),
         Command::Real(command) => command.run(),
         Command::Simulated(command) => command.run(),

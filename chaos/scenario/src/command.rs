@@ -260,7 +260,6 @@ fn connect(kubeconfig: &Path, context: Option<&str>, runtime: &Runtime) -> Resul
     Ok((api, server))
 }
 
-// These flags extend a command whose own type is released, and so cannot grow.
 #[derive(Debug, Args)]
 pub struct CleanFlags {
     /// Instead, remove the cordons, policies and ConfigMaps that scenarios have left in this cluster.

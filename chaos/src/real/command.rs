@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use quorate_env::{Random, Scope, answer};
 use quorate_lab::interrupt;
 use quorate_lab::lab::{self, Lab};
+use quorate_scenario::command::CleanFlags;
 use tokio::runtime::Handle;
 
 use super::cluster::Places;
@@ -15,9 +16,12 @@ use super::failover::{self, System, Times, calm};
 use super::network::link::Link;
 use super::network::switch::{Switch, Weather};
 use super::run::{self, Plan};
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::Command;
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+#[doc(hidden)]
+pub enum RealCommand {
     /// Inject faults into real members, up to two at a time. As root.
     Run(RunFlags),
     /// Measure how long writes are unavailable when the leader of real members fails. As root.
@@ -28,6 +32,8 @@ pub enum Command {
     Clean {
         /// Only this run, by its process ID.
         run: Option<u32>,
+        #[command(flatten)]
+        cluster: CleanFlags,
     },
 }
 
@@ -90,10 +96,16 @@ struct Beside {
     lost: u64,
 }
 
-impl Command {
+impl RealCommand {
     /// Returns how many promises were broken. Must be called before any thread is started: see [`Lab::enter`].
     pub fn run(self) -> anyhow::Result<usize> {
-        tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).init();
+        if let Self::Clean { cluster, .. } = &self
+            && let Some(cleaned) = cluster.run()
+        {
+            return cleaned.map(|()| 0);
+        }
+
+        log_to_stderr();
         match self {
             Self::Run(flags) => disturb(&flags),
             Self::Failover(FailoverFlags { times, kills, etcd_every, beside, seed }) => {
@@ -104,9 +116,13 @@ impl Command {
                 let duration = Duration::from_secs_f64(minutes * 60.0);
                 measure(beside, |places, systems, handle| calm::watch_under(stress, places, systems, duration, handle))
             }
-            Self::Clean { run } => clean(run).map(|()| 0),
+            Self::Clean { run, .. } => clean(run).map(|()| 0),
         }
     }
+}
+
+pub(crate) fn log_to_stderr() {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).init();
 }
 
 fn disturb(flags: &RunFlags) -> anyhow::Result<usize> {
@@ -150,7 +166,7 @@ fn measure<T: Display>(
     Ok(0)
 }
 
-fn clean(run: Option<u32>) -> anyhow::Result<()> {
+pub(crate) fn clean(run: Option<u32>) -> anyhow::Result<()> {
     for directory in lab::clean(run)? {
         answer::say(format_args!("removed {} and what it belonged to", directory.display()))?;
     }
