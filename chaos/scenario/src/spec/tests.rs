@@ -210,9 +210,11 @@ fn numbers_are_read_as_people_type_them() {
 #[test]
 fn a_tilde_begins_a_path_in_a_home_directory() {
     let home = |user: &str| ["", "ann"].contains(&user).then(|| format!("/home/{user}x").into());
-    let paths = ["~/a.tar", "~", "~ann/a", "~draft.yaml", "a/~/b"].map(|text| path::expand(text, home).unwrap());
+    let expand = |text: &str| path::as_text(text, quorate_env::home::expand_with(text.as_ref(), &home));
+    let paths = ["~/a.tar", "~", "~ann/a", "~draft.yaml", "a/~/b"].map(|text| expand(text).unwrap());
     assert_eq!(paths, ["/home/x/a.tar", "/home/x", "/home/annx/a", "~draft.yaml", "a/~/b"]);
-    assert!(path::expand("~/a", |_| None).unwrap_err().ends_with("write the whole path"));
+    let homeless = quorate_env::home::expand_with("~/a".as_ref(), &|_| None);
+    assert!(path::as_text("~/a", homeless).unwrap_err().ends_with("write the whole path"));
     let text = "topology: {nodeFlags: [--a=~/a, --b=c~/d]}\nfaults: [wait: 1s]\nimages: ~/a\nmanifests: [~/a]";
     let scenario = checked(text, OWN).unwrap();
     let expanded = &scenario.images[0].value;
