@@ -1,6 +1,5 @@
 //! Ways to the API that commands and nodes share.
 
 pub(crate) mod failover;
-pub(crate) mod kubeconfig;
 pub(crate) mod members;
 pub(crate) mod multiplexed;

@@ -28,9 +28,8 @@ pub(crate) mod upgrade;
 pub(crate) mod why;
 pub(crate) mod witness;
 
-use std::fmt::Write;
-
 pub(crate) use quorate_env::answer::print;
+pub(crate) use quorate_operations::table::table;
 
 pub(crate) use crate::process::runtime::{block_on, block_on_all};
 
@@ -39,19 +38,5 @@ pub(crate) fn said(error: kube::Error) -> anyhow::Error {
     match error {
         kube::Error::Api(status) => anyhow::anyhow!(status.message),
         error => error.into(),
-    }
-}
-
-/// Columns as wide as their widest cell, three spaces between them.
-pub(crate) fn table<const N: usize>(text: &mut String, head: [&str; N], rows: Vec<[String; N]>) {
-    let all: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|column| all.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    for row in all {
-        let mut line = String::new();
-        for (cell, width) in row.iter().zip(widths) {
-            let _written = write!(line, "{cell:width$}   ");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
     }
 }

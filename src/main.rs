@@ -2,29 +2,27 @@
 //!
 //! Start at [`cli`] (what can be asked for) and [`command`], then [`run::control_plane`] (how a member is put
 //! together) and [`run::node_agent`] (how a node is). [`process::shutdown`] holds the order in which things end.
+//! Upgrades, undo and the other features for operators are in [`quorate_operations`].
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
 //! 1. `client`, `flags`
-//! 2. `migration`, `process`, `undo`
+//! 2. `process`
 //! 3. `run`
-//! 4. `manifests`
-//! 5. `command`
-//! 6. `cli`
+//! 4. `command`
+//! 5. `cli`
 
 mod cli;
 mod client;
 mod command;
 mod flags;
-mod manifests;
-mod migration;
 mod process;
 mod run;
-mod undo;
 
 use std::process::ExitCode;
 
 use quorate_env::answer;
+use quorate_operations::upgrade::trial;
 
 use cli::config_file::{self, Expanded};
 use cli::{Command, flagz};
@@ -45,7 +43,7 @@ fn main() -> ExitCode {
         }
         Some(word) if word == quorate_node::dns::standby::ARGUMENT => return quorate_node::dns::standby::main(),
         Some(word) if word == quorate_backup::scratch::ARGUMENT => return quorate_backup::scratch::main(),
-        Some(word) if word == replace::ARGUMENT => return finish(replace::supervise(), &Origins::default()),
+        Some(word) if word == trial::ARGUMENT => return finish(replace::supervise(), &Origins::default()),
         _ => {}
     }
     let variables =
@@ -53,7 +51,7 @@ fn main() -> ExitCode {
     match config_file::expand(std::env::args_os().collect(), variables) {
         Ok(Expanded { arguments, notes, origins }) => {
             let command = flagz::parse(arguments).command;
-            if std::env::var_os(replace::ONLY_PARSE).is_some() {
+            if std::env::var_os(trial::ONLY_PARSE).is_some() {
                 return ExitCode::SUCCESS;
             }
             let outcome = run(command, &notes);
@@ -85,7 +83,7 @@ fn causes(error: &anyhow::Error) -> String {
 /// `notes` are about where flags were found.
 fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
     open_files::raise()?;
-    replace::follow_supervisor()?;
+    trial::follow_supervisor()?;
     match command {
         Command::Up(flags) => command::up::run(&flags),
         Command::Server(flags) => command::server::run(&flags),

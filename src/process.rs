@@ -1,6 +1,5 @@
 //! What every command has as a process: logs, memory, file descriptors, an async runtime, its version, and the order of shutdown.
 
-pub(crate) mod attributes;
 pub(crate) mod huge_pages;
 pub(crate) mod logging;
 pub(crate) mod memory;

@@ -44,7 +44,7 @@ pub(crate) fn run(flags: &Console) -> anyhow::Result<()> {
         let path = default_paths::kubeconfig(flags.kubeconfig.as_deref())?;
         let mut config = quorate_console::Config::new(command::token::configure(&path).await?, flags.listen, explain);
         config.namespace.clone_from(&flags.namespace);
-        if let Some(context) = crate::client::kubeconfig::load(&path)?.current_context {
+        if let Some(context) = quorate_operations::kubeconfig::load(&path)?.current_context {
             config.title = context;
         }
         let (env, scope) = (Env::real(), Scope::root("console"));

@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use quorate_env::Env;
+use quorate_operations::undo::diff;
+use quorate_operations::undo::kinds::Kinds;
+use quorate_operations::undo::past::{self, Item, Past};
 use quorate_reflector::client::Client;
 use serde_json::Value;
 
 use crate::flags::commands::{self, Output};
-use crate::undo::diff;
-use crate::undo::kinds::Kinds;
-use crate::undo::past::{self, Item, Past};
 use crate::{command, flags};
 
 #[derive(Debug, Args)]

@@ -7,8 +7,8 @@ use quorate_api::kubeconfig::Section;
 use quorate_apiserver::identity::CLUSTER_ADMINS;
 use quorate_apiserver::pki::Pki;
 use quorate_env::Env;
+use quorate_operations::kubeconfig::{CLUSTER, USER, render, save};
 
-use crate::client::kubeconfig::{CLUSTER, USER, render, save};
 use crate::flags::commands::Kubeconfig;
 use crate::flags::default_paths;
 

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, bail};
 use quorate_env::{Clock, Env};
+use quorate_operations::status::{self, Member, Status};
 use serde_json::{Value, json};
 
-use crate::command::status::{self, Member, Status};
 use crate::command::{self};
 use crate::flags;
 use crate::flags::commands::{Client, Member as Words, Output};

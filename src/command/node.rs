@@ -7,14 +7,14 @@ use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::balancer;
 use quorate_node::join::{self, Joining};
+use quorate_operations::upgrade::{self, Role};
 
 use crate::command;
 use crate::flags::commands::{Node, Part, RuntimeKind};
 use crate::flags::{self, default_paths};
-use crate::process::{logging, memory, shutdown};
+use crate::process::{logging, memory, replace, shutdown};
 use crate::run::control_plane::report_unfinished;
 use crate::run::node_agent::{self, Place};
-use crate::run::upgrade;
 
 pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
     if flags.simulated_nodes.is_some() || flags.simulated_nodes_from.is_some() {
@@ -23,7 +23,7 @@ pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
     if node_agent::runtime_kind(&flags.agent) == RuntimeKind::None {
         anyhow::bail!("--runtime none leaves nothing for a node to do");
     }
-    let (joining, machine) = (joining(flags)?, upgrade::Machine::new(&flags.common, "node")?);
+    let (joining, machine) = (joining(flags)?, replace::machine(&flags.common, Role::Node)?);
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;

@@ -9,13 +9,13 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
 use quorate_env::Env;
+use quorate_operations::undo::diff::printable;
+use quorate_operations::undo::kinds::Kinds;
+use quorate_operations::undo::plan::{self, Action, Plan};
+use quorate_operations::undo::{apply, live, past};
 use quorate_reflector::client::Client;
 
 use crate::flags::commands::{self, Output};
-use crate::undo::diff::printable;
-use crate::undo::kinds::Kinds;
-use crate::undo::plan::{self, Action, Plan};
-use crate::undo::{apply, live, past};
 use crate::{command, flags};
 
 #[derive(Debug, Args)]
@@ -65,12 +65,7 @@ pub(crate) fn run(flags: &Restore) -> anyhow::Result<()> {
         let plan = plan::plan(&wanted, &live)?;
         let hint = if past.complete { "" } else { "kinds that you may not list are left out\n" };
         command::print(&format!("{what} as of {time}\n{hint}\n{}", render(&plan)?))?;
-        let changes = plan.steps.iter().any(|step| match step.action {
-            Action::Create | Action::Update(_) => true,
-            Action::Keep => plan::relinked(&step.wanted.object, &plan.uids).len() > plan::owners(&step.body).len(),
-            Action::Skip(_) => false,
-        });
-        if flags.dry_run || !changes {
+        if flags.dry_run || !plan.has_changes() {
             return Ok(command::print("nothing was changed\n")?);
         }
         if !flags.yes {

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use anyhow::bail;
 use quorate_apiserver_encryption::Keyring;
 use quorate_env::Env;
+use quorate_operations::kubeconfig;
+use quorate_operations::upgrade::{self, Role};
 
+use crate::command;
 use crate::flags::commands::Server;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, replace, shutdown};
 use crate::run::control_plane::{self, ControlPlane, Membership};
-use crate::run::upgrade;
-use crate::{command, manifests};
+use crate::run::manifests;
 
 pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
     let membership = membership(flags)?;
-    let machine = upgrade::Machine::new(&flags.common, "member")?;
+    let machine = replace::machine(&flags.common, Role::Member)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
@@ -34,8 +36,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         upgrade::member::serve(&control_plane.server, machine, None);
         let server =
             format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
-        let kubeconfig =
-            crate::run::admin_kubeconfig::write(&control_plane.pki, server, flags.kubeconfig.as_deref(), &env)?;
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, flags.kubeconfig.as_deref(), &env)?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             never = kubeconfig => match never {},

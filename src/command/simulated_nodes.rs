@@ -71,7 +71,7 @@ async fn member_addresses(cluster: &kube::Config) -> anyhow::Result<Vec<String>>
         ensure!(error.is_transient() && clock.now() < deadline, "{} is not ready: {error}", cluster.cluster_url);
         clock.sleep(START_POLL).await;
     }
-    let members = command::status::ask_member(client.kube(), clock).await.map(|status| status.members);
+    let members = quorate_operations::status::ask_member(client.kube(), clock).await.map(|status| status.members);
     Ok(members.unwrap_or_default().into_iter().map(|own| own.api_address).filter(|own| !own.is_empty()).collect())
 }
 

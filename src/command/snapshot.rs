@@ -13,6 +13,7 @@ use futures::AsyncReadExt;
 use quorate_apiserver::backup::SNAPSHOT_PATH;
 use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
 use quorate_env::Env;
+use quorate_operations::migration::{etcd_snapshot, export, import};
 use quorate_raft_store::backup::{self, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -21,10 +22,9 @@ use quorate_raft_store::{Disk, KeyId, Sealing};
 use tonic::metadata::MetadataValue;
 
 use crate::command;
-use crate::flags::backup::{FromEtcd, Restore, Save, Snapshot};
+use crate::flags::backup::{FromEtcd, Restore, Save, Snapshot, Target};
 use crate::flags::commands::{Client, Output};
 use crate::flags::default_paths;
-use crate::migration::{etcd_snapshot, export, import};
 
 /// Digits of a file's hash that tell it from others.
 const SHOWN_DIGITS: usize = 12;
@@ -54,7 +54,9 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
             let scratch = flags.file.with_added_extension(format!("keys-{}", std::process::id()));
             let config = flags.encryption_provider_config.as_deref();
             config.map(|_| default_paths::create_private_dir(&scratch)).transpose()?;
-            let exported = with_keys(config, &scratch, |find, _sealing| export::run(flags, find));
+            let exported = with_keys(config, &scratch, |find, _sealing| {
+                export::run(&flags.file, Box::pin(flags.etcd.channel()), find)
+            });
             config.map(|_| std::fs::remove_dir_all(&scratch)).transpose()?;
             command::print(&exported?)?;
         }
@@ -172,7 +174,7 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         replay: flags.replay(),
     };
     if !is_backups && etcd_snapshot::is_one(&flags.file) {
-        return import::run(&wanted, flags);
+        return import::run(&wanted, &import_options(flags), &Env::real());
     }
     let FromEtcd { target, skip_hash_check, drop_auth, skip_unconvertible } = flags.from_etcd;
     if target.is_some() || skip_hash_check || drop_auth || skip_unconvertible {
@@ -192,6 +194,21 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         Ok(backup::restore_sealed(&wanted, find, sealing, &Env::real().random)?)
     })?;
     Ok(restored(&data_dir, &name, &made) + pki_hint(&data_dir))
+}
+
+fn import_options(flags: &Restore) -> import::Options {
+    let FromEtcd { target, skip_hash_check, drop_auth, skip_unconvertible } = flags.from_etcd;
+    import::Options {
+        target: target.map(|target| match target {
+            Target::Server => import::Target::Server,
+            Target::Store => import::Target::Store,
+        }),
+        data_dir: flags.data_dir.clone(),
+        encryption_provider_config: flags.encryption_provider_config.clone(),
+        skip_hash_check,
+        drop_auth,
+        skip_unconvertible,
+    }
 }
 
 fn restored(data_dir: &Path, name: &str, made: &backup::Restored) -> String {

@@ -154,7 +154,7 @@ pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, Str
 /// The settings of a client, from the current context of a kubeconfig.
 pub(crate) async fn configure(path: &Path) -> anyhow::Result<kube::Config> {
     let hint = || format!("{}: name the cluster's kubeconfig with --kubeconfig", path.display());
-    let file = crate::client::kubeconfig::load(path).with_context(hint)?;
+    let file = quorate_operations::kubeconfig::load(path).with_context(hint)?;
     let names_proxy =
         file.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|own| own.proxy_url.is_some());
     let mut config =

@@ -9,15 +9,17 @@ use quorate_apiserver::Identity;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
+use quorate_operations::kubeconfig;
+use quorate_operations::upgrade::{self, OwnNode, Role, trial};
 
+use crate::command;
 use crate::flags::commands::{Part, RuntimeKind, Up, is_without};
 use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, replace, shutdown};
 use crate::run::control_plane::{ControlPlane, Membership, report_unfinished};
+use crate::run::manifests;
 use crate::run::node_agent::{self, Place};
-use crate::run::upgrade;
-use crate::{command, manifests};
 
 /// The node's first certificates are asked for at once.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
@@ -25,18 +27,18 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
     let flags = &with_node_address(flags)?;
     let place = Home::new(flags)?;
-    let machine = upgrade::Machine::new(&flags.common, "member")?;
+    let machine = replace::machine(&flags.common, Role::Member)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let env = Env::real();
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
-        let own_node = has_node(flags).then(|| (place.name.clone(), flags.node.containerd_address.is_some()));
+        let own_node = has_node(flags)
+            .then(|| OwnNode { name: place.name.clone(), keeps_pods: flags.node.containerd_address.is_some() });
         upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
-        let kubeconfig =
-            crate::run::admin_kubeconfig::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
@@ -181,9 +183,9 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     let identity = Identity::node(&place.name);
     let client = kube::Client::new(control_plane.server.in_process(identity, None), "default");
     config.owns_name = true;
-    if replace::is_on_trial() {
+    if trial::is_on_trial() {
         upgrade::node::follow(
-            upgrade::Machine::new(&flags.common, "member")?,
+            replace::machine(&flags.common, Role::Member)?,
             &place.name,
             false,
             client.clone(),

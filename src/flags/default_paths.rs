@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use quorate_env::durable::{self, Access};
 
 use crate::flags;
 
@@ -137,13 +138,11 @@ fn source_towards(any: IpAddr, target: SocketAddr) -> Option<IpAddr> {
 /// A directory only its owner may enter. One that is there already and that others may enter is closed to them if it is
 /// ours or empty: it holds secrets and keys.
 pub(crate) fn create_private_dir(dir: &Path) -> anyhow::Result<()> {
-    use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+    use std::os::unix::fs::PermissionsExt;
     if !dir.join("store").exists() {
         quorate_raft_store::expect_no_etcd_data(dir)?;
     }
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true).mode(PRIVATE);
-    builder.create(dir).with_context(|| format!("{} cannot be created", dir.display()))?;
+    durable::create_dir_all(dir, Access::Private).with_context(|| format!("{} cannot be created", dir.display()))?;
     let name = dir.display();
     let mode = std::fs::metadata(dir).with_context(|| format!("{name}"))?.permissions().mode();
     if mode & OTHERS == 0 {

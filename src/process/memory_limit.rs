@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use procfs::process::MountInfo;
 
 pub(crate) fn read() -> anyhow::Result<usize> {
     let bytes = find().context("reading MemTotal from /proc/meminfo for the memory budget; is /proc mounted?")?;
@@ -27,19 +28,18 @@ fn lowest(read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
 fn limit_files(cgroups: &str, mounts: &str) -> Vec<PathBuf> {
     let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
     let mut files = Vec::new();
-    for (mount, filesystem) in mounts.lines().filter_map(|line| line.split_once(" - ")) {
-        let [_, _, _, root, point, ..] = mount.split(' ').collect::<Vec<_>>()[..] else { continue };
-        let (is_v2, names): (bool, &[&str]) = match filesystem.split(' ').collect::<Vec<_>>()[..] {
-            ["cgroup2", ..] => (true, &["memory.max", "memory.high"]),
-            ["cgroup", _, options, ..] if has_memory(options) => (false, &["memory.limit_in_bytes"]),
+    for mount in mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()) {
+        let (is_v2, names): (bool, &[&str]) = match mount.fs_type.as_str() {
+            "cgroup2" => (true, &["memory.max", "memory.high"]),
+            "cgroup" if mount.super_options.contains_key("memory") => (false, &["memory.limit_in_bytes"]),
             _ => continue,
         };
         let own = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         for (_, group) in own.filter(|(list, _)| if is_v2 { list.is_empty() } else { has_memory(list) }) {
             // A container may have only its own part of the hierarchy mounted.
-            let Ok(below) = Path::new(group).strip_prefix(root) else { continue };
+            let Ok(below) = Path::new(group).strip_prefix(&mount.root) else { continue };
             for directory in below.ancestors() {
-                files.extend(names.iter().map(|name| Path::new(point).join(directory).join(name)));
+                files.extend(names.iter().map(|name| mount.mount_point.join(directory).join(name)));
             }
         }
     }

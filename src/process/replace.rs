@@ -1,231 +1,62 @@
-//! How a member or a node replaces its own binary (`docs/decisions/0076-upgrades-by-trial.md`).
-//!
-//! The process shuts down and becomes the supervisor of a trial: the candidate runs as its child, with the same
-//! arguments. If the child reports that it is healthy and stays alive, the candidate takes the installed binary's place.
-//! Either way the supervisor then becomes the installed binary, so the process id never changes and no service manager
-//! is needed. Until the candidate has passed, a crash or a power cut starts the old binary.
+//! Connects an upgrade's trial to this process's signals and shutdown.
 
-use std::ffi::OsString;
-use std::io::Read;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
-use std::sync::OnceLock;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
-use anyhow::{Context, bail};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use anyhow::Context;
 use quorate_env::Clock;
-use serde::{Deserialize, Serialize};
+use quorate_operations::upgrade::trial::{self, Supervisor, Trial};
+use quorate_operations::upgrade::{Machine, Process, Role};
 
-use super::{attributes, runtime, shutdown};
-
-/// The first argument of the supervisor.
-pub(crate) const ARGUMENT: &str = "upgrade-trial";
-/// Set for the candidate. It reports through `NOTIFY_SOCKET`, as to systemd.
-const ON_TRIAL: &str = "UPGRADE_TRIAL";
-/// With it, the binary only reads its arguments and its file of flags.
-pub(crate) const ONLY_PARSE: &str = "UPGRADE_ONLY_PARSE";
-const HEALTHY: &str = "X_QUORATE_HEALTHY=1";
-pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
-/// The ending of the replaced binary, which is kept beside the installed one.
-const PREVIOUS: &str = ".previous";
-/// A healthy candidate must stay alive for this long.
-const PROBATION: Duration = Duration::from_secs(2);
-/// Longer than any orderly shutdown.
-const STOP_LIMIT: Duration = Duration::from_mins(5);
-const POLL: Duration = Duration::from_millis(10);
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Trial {
-    pub(crate) installed: PathBuf,
-    pub(crate) candidate: PathBuf,
-    pub(crate) failure_file: PathBuf,
-    pub(crate) attempt: String,
-    /// For the candidate to become healthy.
-    pub(crate) limit: Duration,
-}
-
-/// Why an attempt was given up.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Failure {
-    pub(crate) attempt: String,
-    pub(crate) message: String,
-}
+use super::{runtime, shutdown};
+use crate::flags::commands::Common;
+use crate::flags::default_paths;
 
 static REQUESTED: OnceLock<Trial> = OnceLock::new();
 
-/// Shuts the process down for the trial. A second request has no effect.
-pub(crate) fn request(trial: Trial) {
-    if REQUESTED.set(trial).is_ok() {
-        shutdown::restart();
+#[derive(Debug)]
+struct ThisProcess;
+
+impl Process for ThisProcess {
+    fn restart_for(&self, trial: Trial) {
+        if REQUESTED.set(trial).is_ok() {
+            shutdown::restart();
+        }
+    }
+
+    fn is_on_trial(&self) -> bool {
+        trial::is_on_trial()
+    }
+
+    fn report_healthy(&self) {
+        report_healthy();
     }
 }
 
-pub(crate) fn is_on_trial() -> bool {
-    std::env::var_os(ON_TRIAL).is_some()
-}
-
-/// For a process on trial: it must not outlive a supervisor that is killed.
-pub(crate) fn follow_supervisor() -> anyhow::Result<()> {
-    let signal = is_on_trial().then_some(Signal::SIGTERM);
-    signal.map_or(Ok(()), nix::sys::prctl::set_pdeathsig).context("following the upgrade's supervisor")
+pub(crate) fn machine(flags: &Common, role: Role) -> anyhow::Result<Arc<Machine>> {
+    let data_dir = default_paths::data_dir(flags.data_dir.as_deref())?;
+    Machine::new(&data_dir, role, trial::installed_path()?, flags.allow_upgrades, Box::new(ThisProcess))
 }
 
 pub(crate) fn report_healthy() {
-    if is_on_trial() {
-        shutdown::notify_service_manager(HEALTHY);
+    if trial::is_on_trial() {
+        shutdown::notify_service_manager(trial::HEALTHY);
     }
-}
-
-/// Where the running binary is installed. Ask before another process may have replaced it.
-pub(crate) fn installed_path() -> anyhow::Result<PathBuf> {
-    let path = std::env::current_exe().context("the path of this binary")?;
-    Ok(path.to_str().and_then(|text| text.strip_suffix(PREVIOUS)).map(PathBuf::from).unwrap_or(path))
-}
-
-pub(crate) fn beside(installed: &Path, ending: &str) -> PathBuf {
-    let mut path = installed.as_os_str().to_owned();
-    path.push(ending);
-    path.into()
-}
-
-pub(crate) fn sha256(path: &Path) -> std::io::Result<String> {
-    let (mut file, mut piece) = (std::fs::File::open(path)?, vec![0; 1 << 20]);
-    let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
-    loop {
-        match file.read(&mut piece)? {
-            0 => {
-                return Ok(digest
-                    .finish()
-                    .as_ref()
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect::<Vec<_>>()
-                    .concat());
-            }
-            length => digest.update(&piece[..length]),
-        }
-    }
-}
-
-/// Of the binary that runs, also if its file has been replaced.
-pub(crate) fn own_sha256() -> std::io::Result<String> {
-    sha256(Path::new(OWN_BINARY))
 }
 
 /// After the shutdown: becomes the supervisor if a trial was requested. Returns only if none was, or with an error.
 pub(crate) fn begin_if_requested() -> anyhow::Result<()> {
-    let Some(trial) = REQUESTED.get().filter(|_| shutdown::is_restart()) else { return Ok(()) };
-    let mut supervisor = Command::new(OWN_BINARY);
-    supervisor
-        .arg0(&trial.installed)
-        .arg(ARGUMENT)
-        .arg(serde_json::to_string(trial)?)
-        .args(std::env::args_os().skip(1));
-    Err(supervisor.exec()).context("starting the upgrade's supervisor")
+    REQUESTED.get().filter(|_| shutdown::is_restart()).map_or(Ok(()), trial::begin)
 }
 
 /// The supervisor. Returns only after a signal, or with an error.
 pub(crate) fn supervise() -> anyhow::Result<()> {
-    let text = std::env::args_os().nth(2).unwrap_or_default();
-    let trial: Trial =
-        serde_json::from_slice(text.as_encoded_bytes()).context("only an upgrade starts this command")?;
-    let arguments: Vec<OsString> = std::env::args_os().skip(3).collect();
-    let record = |message: String| {
-        let failure = serde_json::to_vec(&Failure { attempt: trial.attempt.clone(), message }).unwrap_or_default();
-        // On a full disk the old binary must still come back; the upgrade then fails by its timeout.
-        drop(std::fs::write(&trial.failure_file, failure));
-    };
-    record("the trial of the new binary was interrupted".to_owned());
-    let outcome = runtime::block_on(try_candidate(&trial, &arguments)).and_then(|()| install(&trial));
-    drop(std::fs::remove_file(&trial.candidate));
-    let binary = match outcome {
-        Ok(()) => {
-            drop(std::fs::remove_file(&trial.failure_file));
-            trial.installed.clone()
-        }
-        Err(error) => {
-            record(format!("{error:#}"));
-            // Another process on this machine may have installed the new binary already.
-            let is_installed = sha256(&trial.installed).ok() == own_sha256().ok();
-            if is_installed {
-                trial.installed.clone()
-            } else {
-                keep_previous(&trial.installed).unwrap_or(OWN_BINARY.into())
-            }
-        }
-    };
+    let supervisor = Supervisor::start()?;
+    let outcome = runtime::block_on(async { supervisor.run(Box::pin(shutdown::requested()), &Clock::real()).await });
+    let mut next = supervisor.conclude(outcome);
+
     if shutdown::is_signalled() {
         return Ok(());
     }
-    Err(Command::new(&binary).args(arguments).exec()).with_context(|| format!("starting {}", binary.display()))
-}
-
-fn keep_previous(installed: &Path) -> anyhow::Result<PathBuf> {
-    let (previous, copy) = (beside(installed, PREVIOUS), beside(installed, &format!(".{}", std::process::id())));
-    let keep = || {
-        std::fs::copy(OWN_BINARY, &copy)?;
-        attributes::copy(Path::new(OWN_BINARY), &copy)?;
-        anyhow::Ok(std::fs::rename(&copy, &previous)?)
-    };
-    keep().inspect_err(|_| drop(std::fs::remove_file(&copy)))?;
-    Ok(previous)
-}
-
-fn install(trial: &Trial) -> anyhow::Result<()> {
-    let Trial { installed, candidate, .. } = trial;
-    let replace = || {
-        keep_previous(installed)?;
-        anyhow::Ok(std::fs::rename(candidate, installed)?)
-    };
-    replace().with_context(|| format!("cannot replace {}", installed.display()))?;
-    // Without it a power cut may bring the old binary back, which the next `quorate upgrade` corrects.
-    drop(installed.parent().map(|directory| std::fs::File::open(directory)?.sync_all()));
-    Ok(())
-}
-
-async fn try_candidate(trial: &Trial, arguments: &[OsString]) -> anyhow::Result<()> {
-    let (clock, name) = (Clock::real(), format!("quorate/upgrade/{}/{}", std::process::id(), trial.attempt));
-    let reports = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
-    reports.set_nonblocking(true)?;
-    let mut child = Command::new(&trial.candidate);
-    child.args(arguments).env(ON_TRIAL, "1").env("NOTIFY_SOCKET", format!("@{name}"));
-    let mut child = child.spawn().context("the new binary does not start")?;
-    let outcome = tokio::select! {
-        biased;
-        signal = shutdown::requested() => signal.and_then(|()| Err(anyhow::anyhow!("a signal ended the trial"))),
-        outcome = observe(&mut child, &reports, trial.limit, &clock) => outcome,
-    };
-    let deadline = clock.now() + if outcome.is_ok() { STOP_LIMIT } else { trial.limit.min(STOP_LIMIT) };
-    if child.try_wait()?.is_none() {
-        kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?;
-    }
-    while child.try_wait()?.is_none() {
-        if clock.now() >= deadline {
-            child.kill()?;
-        }
-        clock.sleep(POLL).await;
-    }
-    outcome
-}
-
-async fn observe(child: &mut Child, reports: &UnixDatagram, limit: Duration, clock: &Clock) -> anyhow::Result<()> {
-    let (deadline, mut healthy_since, mut report) = (clock.now() + limit, None, [0; 256]);
-    loop {
-        if let Some(status) = child.try_wait()? {
-            bail!("the new binary ended with {status}; the machine's log has the cause");
-        }
-        while let Ok(length) = reports.recv(&mut report) {
-            healthy_since = healthy_since.or((report[..length] == *HEALTHY.as_bytes()).then(|| clock.now()));
-        }
-        match healthy_since {
-            Some(since) if clock.now() >= since + PROBATION => return Ok(()),
-            None if clock.now() >= deadline => bail!("the new binary was not healthy within {limit:?}"),
-            Some(_) | None => clock.sleep(POLL).await,
-        }
-    }
+    Err(next.exec()).with_context(|| format!("starting {}", next.get_program().display()))
 }

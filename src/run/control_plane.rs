@@ -18,6 +18,9 @@ use quorate_apiserver::storage::Storage;
 use quorate_apiserver_encryption::Keyring;
 use quorate_env::{Env, Scope};
 use quorate_node::network::reach;
+use quorate_operations::health::metrics::Member;
+use quorate_operations::migration::first_start;
+use quorate_operations::virtual_ip::VirtualIp;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
 
@@ -28,8 +31,6 @@ use crate::process::{open_files, shutdown, version};
 use crate::run::backups;
 use crate::run::etcd_api::EtcdApi;
 use crate::run::leader_parts::{self, LeaderParts};
-use crate::run::member_metrics::Member;
-use crate::run::virtual_ip::VirtualIp;
 use crate::run::{health, hub_role};
 
 /// The tenth address of the service network is DNS's, by custom.
@@ -91,7 +92,7 @@ impl Founding {
     /// At the start. What this member has may be older than the cluster's, so a difference is confirmed; where nobody can
     /// confirm it, [`Founding::settled`] judges later.
     async fn judge(&self, storage: &Storage) -> anyhow::Result<()> {
-        crate::migration::first_start::check(storage, self.pods).await?;
+        first_start::check(storage, self.pods.network, self.pods.ipv6, self.pods.first()).await?;
         self.check_ipv6_only(storage).await?;
         let Err(refused) = founding::check(storage, &self.cluster, self.own_pki()).await else {
             self.check_mask_size(storage).await?;

@@ -51,12 +51,12 @@ mod tests {
     use std::time::Duration;
 
     use quorate_env::Clock;
+    use quorate_operations::status;
     use quorate_raft_store::Config;
     use quorate_raft_store_server::{ClientTls, Url, plain_front, serve};
     use tokio::sync::watch;
 
     use super::*;
-    use crate::command::status;
     use crate::flags::endpoints::Endpoints;
 
     #[tokio::test]

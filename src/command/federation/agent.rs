@@ -88,5 +88,5 @@ pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Config> 
     }
     let path = default_paths::kubeconfig(kubeconfig)?;
     let hint = || format!("{}: name the member's kubeconfig with --kubeconfig", path.display());
-    kube::Config::try_from(crate::client::kubeconfig::load(&path).with_context(hint)?).with_context(hint)
+    kube::Config::try_from(quorate_operations::kubeconfig::load(&path).with_context(hint)?).with_context(hint)
 }

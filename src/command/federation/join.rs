@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use quorate_env::Env;
 use quorate_federation::client::{Client, Request, api_client, text};
-use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, Cluster, KUBECONFIG_KEY, NAMESPACE, SECRETS};
+use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, ClusterInfo, KUBECONFIG_KEY, NAMESPACE, SECRETS};
 use quorate_federation::credentials;
 use serde_json::{Value, json};
 
@@ -124,7 +124,7 @@ impl Description {
 }
 
 /// Creates or patches a Cluster. Returns it, and its previous form if it had one.
-pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(Cluster, Option<Value>)> {
+pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(ClusterInfo, Option<Value>)> {
     let path = CLUSTERS.path("", name);
     if object["spec"]["encrypt"] == true {
         // An older hub would drop the field without a word.
@@ -218,11 +218,11 @@ pub(super) fn warn(text: &str) {
 }
 
 /// The name of the hub's account in the member, or why it has none.
-async fn account(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::Result<Result<String, String>> {
+async fn account(hub: &Client, written: &ClusterInfo, timeout: Duration) -> anyhow::Result<Result<String, String>> {
     let deadline = hub.env().clock.now() + timeout;
     while hub.env().clock.now() < deadline {
         let object = hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
-        let cluster: Cluster = serde_json::from_value(object.clone())?;
+        let cluster: ClusterInfo = serde_json::from_value(object.clone())?;
         match cluster.condition(credentials::CONDITION) {
             Some(condition) if condition.reason == "Exchanging" => hub.env().clock.sleep(POLL).await,
             Some(condition) if condition.reason == "Renewed" => {
@@ -236,7 +236,7 @@ async fn account(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::
 }
 
 /// Why the hub does not accept this generation of the Cluster, or `None` if it does.
-async fn verdict(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::Result<Option<String>> {
+async fn verdict(hub: &Client, written: &ClusterInfo, timeout: Duration) -> anyhow::Result<Option<String>> {
     if timeout.is_zero() {
         return Ok(None);
     }
@@ -245,7 +245,7 @@ async fn verdict(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::
     while hub.env().clock.now() < deadline {
         let cluster =
             hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
-        let cluster: Cluster = serde_json::from_value(cluster)?;
+        let cluster: ClusterInfo = serde_json::from_value(cluster)?;
         match cluster.condition("Ready").filter(|ready| ready.observed_generation >= written.metadata.generation) {
             // A busy member stays Ready, but has not accepted the new credential.
             Some(ready) if matches!(&*ready.reason, "Unreachable" | "Busy") => problem.clone_from(&ready.message),
@@ -258,7 +258,7 @@ async fn verdict(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::
     Ok(Some(problem))
 }
 
-async fn undo(hub: &Client, written: &Cluster, previous: Option<&Value>) -> anyhow::Result<()> {
+async fn undo(hub: &Client, written: &ClusterInfo, previous: Option<&Value>) -> anyhow::Result<()> {
     let path = CLUSTERS.path("", written.name());
     let Some(previous) = previous else { return Ok(hub.delete(&path, Some(&written.metadata.uid)).await?) };
     let patch = json!([

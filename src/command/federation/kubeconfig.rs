@@ -34,7 +34,7 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     let names: Vec<&str> = clusters.items.iter().map(|cluster| text(cluster, "/metadata/name")).collect();
     // From an absolute path, the files that it names become absolute too.
     let path = std::path::absolute(default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?)?;
-    let own = serde_json::to_value(crate::client::kubeconfig::load(&path)?)?;
+    let own = serde_json::to_value(quorate_operations::kubeconfig::load(&path)?)?;
     let yaml = contexts(&own.into(), &names).to_yaml();
     let Some(out) = &flags.out else { return Ok(command::print(&yaml)?) };
     ensure!(

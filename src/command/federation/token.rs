@@ -52,13 +52,13 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
     );
     let address = address(flags, &hub).await?;
     let (cluster, _) = join::write(&hub, name, &object).await?;
-    let token = token::Token::create(&hub, &cluster, address, flags.ttl).await?;
+    let token = token::Token::for_cluster(&hub, &cluster, address, flags.ttl).await?;
     Ok(command::print(&format!("{}\n", token.encode()))?)
 }
 
 async fn address(flags: &Token, hub: &Client) -> anyhow::Result<HubAddress> {
     let path = default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?;
-    let config = kube::Config::try_from(crate::client::kubeconfig::load(&path)?)?;
+    let config = kube::Config::try_from(quorate_operations::kubeconfig::load(&path)?)?;
     let mut urls = flags.hub_url.clone();
     if urls.is_empty() {
         let own = hub_url(&config.cluster_url.to_string()).map_err(anyhow::Error::msg).context("the hub's server")?;

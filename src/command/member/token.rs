@@ -109,5 +109,5 @@ fn save(answer: &Value, own: &Value, pki_dir: &Path, out: &Path, env: &Env) -> a
     // JSON values are YAML too.
     let lines: Vec<String> = all.map(|(name, value)| format!("{name}: {value}\n")).collect();
     write_private(out, lines.concat().as_bytes(), env)?;
-    Ok(std::fs::rename(partial, pki_dir)?)
+    Ok(quorate_env::durable::rename(&partial, pki_dir)?)
 }

@@ -5,8 +5,7 @@ use std::fmt::Write;
 
 use anyhow::bail;
 use quorate_env::Env;
-
-use super::{Member, Role, Status};
+use quorate_operations::status::{Member, Role, Status};
 
 /// Lines of each kind that are printed; the rest are counted.
 const SHOWN: usize = 10;

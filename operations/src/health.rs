@@ -1,0 +1,210 @@
+//! Looks for trouble before it hurts: expiry, disk space, clock skew, members that differ, and lost member clusters.
+//!
+//! Each member asks the others for their [`Report`], so that any of them answers the status route in full, also without a
+//! quorum, and nothing is written to the store but an event for each new finding. [`findings`] is the pure centre.
+
+mod findings;
+pub mod metrics;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use quorate_apiserver::Identity;
+use quorate_apiserver::join::{MemberHooks, STATUS_PATH};
+use quorate_apiserver::pki::{Pki, client_certificate};
+use quorate_apiserver::server::Server;
+use quorate_env::{Scope, blocking};
+use quorate_reflector::client::{Client, Resource, items, text};
+use quorate_reflector::events::{Event, Recorder, Severity};
+use serde_json::Value;
+use tokio::sync::watch;
+
+pub use self::findings::Summary;
+use self::findings::{Expiry, Facts, Report};
+use crate::kubeconfig;
+
+const PERIOD: Duration = Duration::from_secs(10);
+/// Also bounds the error of a measured clock skew.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// For each node: the time between two looks at their versions, so that the cost does not grow with the cluster.
+const NODE_PERIOD: Duration = Duration::from_millis(100);
+const USER: &str = "system:quorate-health";
+
+#[derive(Debug)]
+pub struct Config {
+    /// The binary's version and commit.
+    pub version: &'static str,
+    pub data_dir: PathBuf,
+    /// The settings that must be the same on all members, by name.
+    pub settings: BTreeMap<String, String>,
+    pub hub: Option<Hub>,
+}
+
+/// Where a federation's hub reports on its member clusters.
+#[derive(Debug)]
+pub struct Hub {
+    pub clusters_path: &'static str,
+    /// The type of the condition that is true while a cluster's credential can be renewed.
+    pub credential_condition: &'static str,
+}
+
+struct Monitor {
+    server: Server,
+    client: Client,
+    pki: Arc<Pki>,
+    config: Config,
+}
+
+/// Also installs the server's member hooks, in which `member_setup` answers a member that joins by a token.
+pub fn start(
+    config: Config,
+    member_setup: Box<dyn Fn() -> Result<Value, String> + Send + Sync>,
+    server: &Server,
+    pki: &Arc<Pki>,
+    scope: &Scope,
+) -> watch::Receiver<Summary> {
+    let (summaries, summary) = watch::channel(Summary::default());
+    let latest = summary.clone();
+    let clock = server.env().clock.clone();
+    let describe = move |status: &mut Value| latest.borrow().describe(status, clock.wall());
+    server.serve_member(MemberHooks::new(describe, member_setup));
+
+    let client = kube::Client::new(server.in_process(Identity::api_server(), None), "default");
+    let monitor = Monitor {
+        server: server.clone(),
+        client: Client::new(client, server.env().clone()).with_timeout(ANSWER_LIMIT),
+        pki: Arc::clone(pki),
+        config,
+    };
+
+    let scope = scope.part("health");
+    scope.spawn_until_cancelled("monitor", monitor.run(summaries, scope.clone()));
+    summary
+}
+
+impl Monitor {
+    async fn run(self, summaries: watch::Sender<Summary>, scope: Scope) {
+        let events = Recorder::core(self.client.clone(), "quorate-health").spawn("health-events", &scope);
+        let (mut recorded, mut other_nodes, mut nodes_due) =
+            (Vec::new(), BTreeMap::new(), self.server.env().clock.now());
+        loop {
+            let status = self.server.storage().store().status();
+            let clock = &self.server.env().clock;
+            if clock.now() >= nodes_due {
+                let count;
+                (other_nodes, count) = self.other_nodes().await.unwrap_or((other_nodes, 0));
+                nodes_due = clock.now() + NODE_PERIOD * count;
+            }
+            let summary = Facts { other_nodes: other_nodes.clone(), ..self.facts().await }.summary(clock.wall());
+            let leads = status.leader == Some(status.member) && self.server.ready();
+            let current = summary.findings.iter().filter(|_| leads);
+            for finding in current.clone().filter(|own| !recorded.contains(&own.identity())) {
+                let (kind, namespace) = (Some("Member".to_owned()), Some("kube-system".to_owned()));
+                let member = ObjectReference { kind, namespace, name: Some(status.name.clone()), ..Default::default() };
+                events.record(Event::new(member, Severity::Warning, finding.reason, finding.message.clone()));
+            }
+            recorded = current.map(findings::Finding::identity).collect();
+            summaries.send_replace(summary);
+            self.server.env().clock.sleep(PERIOD).await;
+        }
+    }
+
+    async fn facts(&self) -> Facts {
+        let status = self.server.storage().store().status();
+        let others =
+            status.members.iter().filter(|own| own.id != status.member && own.alive && !own.api_address.is_empty());
+        let reports = join_all(others.map(async |member| {
+            let report = self.ask(&member.api_address).await;
+            let report = report.inspect_err(|error| tracing::debug!(member = member.name, "no report: {error:#}"));
+            Some((member.name.clone(), report.ok()?))
+        }));
+        let mut reports: BTreeMap<String, Report> = reports.await.into_iter().flatten().collect();
+        let directory = self.config.data_dir.clone();
+        let disk = blocking(move || nix::sys::statvfs::statvfs(&directory)).await.ok();
+        let disk = disk.map(|own| [own.blocks_available(), own.blocks()].map(|count| count * own.fragment_size()));
+        let expiring = self.server.expiring_certificates();
+        let expiring = expiring.into_iter().map(|(user, at)| (user, at.as_second())).collect();
+        let own = Report {
+            version: self.config.version.to_owned(),
+            disk,
+            settings: self.config.settings.clone(),
+            skew_ms: 0,
+            expiring,
+        };
+        reports.insert(status.name.clone(), own);
+        let mut facts = Facts { own: status.name, reports, expiries: self.ca_expiries(), ..Facts::default() };
+        let hold = self.server.storage().store().get_unconfirmed(quorate_raft_store::LEVEL_HOLD_KEY.into()).await;
+        facts.is_level_held = hold.is_ok_and(|hold| hold.is_some());
+        if let Some(hub) = &self.config.hub {
+            self.add_clusters(hub, &mut facts).await;
+        }
+        facts
+    }
+
+    /// The nodes of other releases by their version, and the number of all nodes. Upstream's kubelets are left out.
+    async fn other_nodes(&self) -> Option<(BTreeMap<String, Vec<String>>, u32)> {
+        let own = quorate_api::level::build(env!("CARGO_PKG_VERSION"));
+        let (mut others, mut count) = (BTreeMap::<String, Vec<String>>::new(), 0);
+        let mut note = |node: Value| {
+            let version = text(&node, "/status/nodeInfo/kubeletVersion");
+            if version != own && version.contains("+quorate.") {
+                others.entry(version.to_owned()).or_default().push(text(&node, "/metadata/name").to_owned());
+            }
+            count += 1;
+        };
+        self.client.list_each(&Resource::new("v1", "nodes", "Node"), "", "", &mut note).await.ok()?;
+        Some((others, count))
+    }
+
+    async fn ask(&self, address: &str) -> anyhow::Result<Report> {
+        let leaf = self.pki.client(USER, Some(quorate_apiserver::identity::NODES))?;
+        let file = Kubeconfig::from_yaml(&kubeconfig::render(&self.pki, address, USER, &leaf))?;
+        let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        (config.proxy_url, config.default_retry) = (None, false);
+        let client = Client::new(kube::Client::try_from(config)?, self.server.env().clone()).with_timeout(ANSWER_LIMIT);
+        let clock = &self.server.env().clock;
+        let sent = clock.wall().as_millisecond();
+        let status = client.get(STATUS_PATH).await?.unwrap_or_default();
+        Report::read(&status, sent, clock.wall().as_millisecond()).ok_or_else(|| anyhow::anyhow!("it is starting"))
+    }
+
+    fn ca_expiries(&self) -> Vec<Expiry> {
+        let all =
+            [("ca", self.pki.cluster()), ("peer-ca", self.pki.peer()), ("front-proxy-ca", self.pki.front_proxy())];
+        let expiries = all.into_iter().filter_map(|(name, authority)| {
+            let at =
+                jiff::Timestamp::from_second(client_certificate::read(authority.certificate()).ok()?.not_after).ok()?;
+            Some(Expiry {
+                what: format!("the CA {name}.crt"),
+                at,
+                remedy: "replace it with `quorate pki rotate`",
+                is_renewed: false,
+            })
+        });
+        expiries.collect()
+    }
+
+    async fn add_clusters(&self, hub: &Hub, facts: &mut Facts) {
+        let listed = self.client.get(hub.clusters_path).await.ok().flatten().unwrap_or_default();
+        for cluster in items(&listed, "/items") {
+            let name = text(cluster, "/metadata/name");
+            let failed = |kind: &str| {
+                items(cluster, "/status/conditions").iter().find(|own| own["type"] == kind && own["status"] != "True")
+            };
+            facts.lost_clusters.extend(failed("Ready").map(|own| (name.to_owned(), text(own, "/message").to_owned())));
+            facts.expiries.extend(text(cluster, "/status/credential/expirationTimestamp").parse().ok().map(|at| {
+                Expiry {
+                    what: format!("the credential of member cluster {name}"),
+                    at,
+                    remedy: "`kubectl describe clusters` says why it is not renewed",
+                    is_renewed: failed(hub.credential_condition).is_none(),
+                }
+            }));
+        }
+    }
+}

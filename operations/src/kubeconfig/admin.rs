@@ -1,0 +1,56 @@
+//! The administrator's kubeconfig that a member writes at its start, and again before its certificate runs out or
+//! when the clock has gone back.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_apiserver::pki::Pki;
+use quorate_apiserver::pki::renew::Fresh;
+use quorate_env::Env;
+
+use crate::kubeconfig;
+
+/// The wall clock may be set, so it is looked at this often.
+const LOOK_PERIOD: Duration = Duration::from_secs(10);
+
+/// Writes the file, if one is named, and gives what keeps it valid.
+pub fn write<'a>(
+    pki: &'a Pki,
+    server: String,
+    path: Option<&'a Path>,
+    env: &'a Env,
+) -> anyhow::Result<impl Future<Output = Infallible> + 'a> {
+    let write = move || {
+        let fresh = Fresh::issued(env.clock.wall());
+        path.map_or(Ok(()), |path| kubeconfig::write(pki, &server, "--kubeconfig", path, env))?;
+        anyhow::Ok(fresh)
+    };
+    let mut fresh = write()?;
+    Ok(async move {
+        loop {
+            env.clock.sleep(LOOK_PERIOD).await;
+            if !fresh.contains(env.clock.wall()) {
+                fresh = write().inspect_err(|error| tracing::warn!("{error:#}")).unwrap_or(fresh);
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn it_is_written_again_after_two_thirds_of_a_year_and_when_the_clock_goes_back() {
+        let (env, home) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7), tempfile::tempdir().unwrap());
+        let (pki, path) = (Pki::create(&home.path().join("pki"), &env).unwrap(), home.path().join("kubeconfig"));
+        let mut keeping = Box::pin(write(&pki, "https://m1".to_owned(), Some(&path), &env).unwrap());
+        for (days, is_new) in [(243, false), (244, true), (245, false), (240, true)] {
+            let before = std::fs::read(&path).unwrap();
+            env.clock.set_offset(days * 24 * 3_600_000);
+            env.clock.timeout(Duration::from_secs(59), &mut keeping).await.unwrap_err();
+            assert_eq!(std::fs::read(&path).unwrap() != before, is_new, "{days}");
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! What an operator does with a cluster, and what a member does for its operator: upgrades, undo, migration from and to
+//! etcd, startup manifests, status and health warnings, kubeconfigs, and the virtual IP.
+//!
+//! Internal: the `quorate` binary uses this crate. It is not offered to other programs, and may change in any release.
+//!
+//! Knows the store, the API server and the API's client. It knows no node, controller or hub, parses no flags and prints
+//! nothing: the binary passes in options and an `Env`. Errors name the flag that the user has to change.
+//!
+//! Start at the feature's module. [`upgrade`] is the largest.
+//!
+//! Flow: a command converts its flags to options, calls one feature and prints the result. A member starts [`health`],
+//! [`manifests`], [`virtual_ip`] and its side of [`upgrade`] beside its API server.
+//!
+//! Invariants: undo and manifests delete no object. A binary is installed only after it has passed a trial. The messages
+//! of upgrades and of the status route stay readable by earlier releases.
+//!
+//! Bounds: an upgrade changes one machine at a time, and sends a binary of at most 2 GiB in pieces of 2 MiB. Undo reads
+//! and writes 16 objects at a time. Health is checked every 10 seconds.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `kubeconfig`, `manifests`, `migration`, `table`, `undo`, `virtual_ip`
+//! 2. `health`, `status`
+//! 3. `upgrade`
+
+pub mod health;
+pub mod kubeconfig;
+pub mod manifests;
+pub mod migration;
+pub mod status;
+pub mod table;
+pub mod undo;
+pub mod upgrade;
+pub mod virtual_ip;
