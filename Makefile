@@ -22,6 +22,8 @@ FEATURES = -p quorate-features
 tests_on = QUORATE_BIN=$(abspath $(1))/quorate $(call cargo,test) --no-fail-fast
 TEST = $(call tests_on,$(QUICK)) --workspace
 TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
+# Tests that need root or a peer are marked as ignored.
+IF_ROOT = $(if $(filter 0,$(shell id -u)),--include-ignored)
 UNIT_TESTS = --lib --bins --test it --test simulated --test containerd --test architecture --test released
 CLUSTER_TESTS = --test demo --test clients --test api_clients --test cluster --test federation
 # Compiles the tests of $(1), and runs them by tests/make/steps.py with the words of $(2).
@@ -29,7 +31,7 @@ define steps
 $(call cargo,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/$@.json
 QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/$@.json $(2)
 endef
-PEER_TIERS = peer-servers peer-clients peer-node peer-federation
+PEER_TIERS = vet peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
   test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-long chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
@@ -46,12 +48,15 @@ help:
 setup: ## Install the Debian packages that building, demo and tests need (as root)
 	@tests/setup
 
-build: setup ## Build what users run, optimised: quorate and quorate-chaos
+setup-build setup-dist setup-demo:
+	@tests/setup $(@:setup-%=%)
+
+build: setup-build ## Build what users run, optimised: quorate and quorate-chaos
 	$(call cargo,build) --release $(FEATURES) -p quorate -p quorate-chaos --bins
 
 # Other builds export ARCH too, so only the command line's counts.
 CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --print-architecture),$(ARCH)))
-dist: $(if $(CROSS),setup,build) ## Pack a tarball and a Debian package into dist/ of the target directory; ARCH=arm64 cross-builds them
+dist: setup-dist $(if $(CROSS),,build) ## Pack a tarball and a Debian package into dist/ of the target directory; ARCH=arm64 cross-builds them
 ifeq ($(CROSS),)
 	src/package $(BUILT) $(TARGET)/dist
 else ifeq ($(CROSS),arm64)
@@ -61,7 +66,7 @@ else
 	$(error ARCH=$(ARCH): only arm64 can be cross-built)
 endif
 
-image: build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory
+image: setup-dist build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory
 	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
 
 tools: setup ## Build all programs optimised, those of benchmarks and long tests too
@@ -70,7 +75,7 @@ tools: setup ## Build all programs optimised, those of benchmarks and long tests
 programs: setup ## Build all programs quickly, for the tests
 	$(call cargo,build) --bins
 
-demo-programs: setup
+demo-programs: setup-demo
 	$(call cargo,build) --bin quorate --bin quorate-demo
 
 # `make verify` runs every tier on the optimised programs.
@@ -102,7 +107,7 @@ check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call cargo,test) $(FEAT
 check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_a_test_name
 	@[ -n "$(CRATE)" ] || { echo 'make check: name a crate, as in CRATE=controllers' >&2; exit 1; }
 	$(call cargo,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings
-	$(if $(filter quorate-tests,$(PACKAGE)),$(CHECK_TESTS),$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(FILTER))
+	$(if $(filter quorate-tests,$(PACKAGE)),$(CHECK_TESTS),$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(IF_ROOT) $(FILTER))
 
 lint: clippy lint-scripts ## Formatting and Clippy; the public surface; shellcheck, go vet, ruff and mypy
 
@@ -116,17 +121,19 @@ format: setup ## Check the formatting
 clippy: format
 	$(call cargo,clippy) --workspace --all-targets --quiet -- -D warnings
 
+# What needs root also needs the packages of the tests.
 root:
-	@[ "$$(id -u)" = 0 ] || { echo 'make test: needs root, for containers and network namespaces; make lint does not' >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo 'make $(MAKECMDGOALS): needs root, for containers and network namespaces; make test runs a part without' >&2; exit 1; }
+	@tests/setup
 
 # Not a part of `setup`, since Debian starts unbound as a service when it is installed.
 dns-tools:
 	@[ -x /usr/sbin/unbound ] && command -v dig >/dev/null || { echo 'make: the tests of global names need unbound and dig; apt-get install unbound bind9-dnsutils' >&2; exit 1; }
 
-test: root format programs ## What must pass before a change lands: lint and every target of the next group
+test: $(if $(CI),root) format programs ## What must pass before a change lands: lint and every target of the next group; without root, a part
 	$(call steps,$(UNIT_TESTS) $(CLUSTER_TESTS))
 
-test-all: test $(SLOW_TIERS) ## Also the slow tiers and the peers (hours; needs Go)
+test-all: root test $(SLOW_TIERS) ## Also the slow tiers and the peers (hours; needs Go)
 
 verify: root ## test-all, conformance, e2e and the benchmarks on this commit, optimised; resumes; TIERS='A B' picks some, AGAIN=1 repeats
 	@python3 -B tests/make/verify.py test $(SLOW_TIERS) conformance e2e $(BENCHMARKS)
@@ -134,7 +141,7 @@ verify: root ## test-all, conformance, e2e and the benchmarks on this commit, op
 ##@ Parts of `make test`
 
 unit: setup ## Unit, property, contract and architecture tests, and the programs written against the releases
-	$(TEST) $(UNIT_TESTS)
+	$(TEST) $(UNIT_TESTS) -- $(IF_ROOT)
 
 cluster-tests: export PATTERN = $(value FILTER)
 cluster-tests: root programs ## Real clusters with unmodified clients; FILTER='part of a name' picks some, also of FLAGS=--long or --peers
@@ -158,7 +165,7 @@ scenarios-short: root programs ## Two ready scenarios pass, one that is too stri
 ##@ Slow tiers
 
 cluster-tests-long: root programs ## The same scenarios with their long forms
-	$(TEST) --test cluster -- --long
+	$(TEST) --test cluster -- --include-ignored --long
 	$(ZONE_LOSS) --long
 
 simulation-long: build ## The same, optimised, with SEEDS=N (2,000)
@@ -193,7 +200,7 @@ scenarios-long: root programs ## Every other fault of scenarios, interrupted run
 	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
 
 chaos-federation: root build ## The long forms of the federation scenarios
-	$(TEST_OPTIMISED) --test federation -- --long
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --long
 
 fuzz: setup ## Every fuzz target, or TARGETS="A B", for SECONDS_EACH=N (compiles cargo-fuzz once)
 	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
@@ -241,9 +248,12 @@ test-browser: root programs ## The console and a scenario's report in headless C
 
 test-peers: $(PEER_TIERS) ## Upstream's own programs against and beside ours (needs Go; compiles them once)
 
+vet: ## Of these: go vet on all our Go code; `make lint` vets only what changed since the last release
+	tests/lint/vet --all
+
 peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
 	tests/peers/build
-	$(TEST_OPTIMISED) --test peers --test wire
+	$(TEST_OPTIMISED) --test peers --test wire -- --include-ignored
 	tests/peers/admission $(BUILT)/quorate
 	tests/peers/migration $(BUILT)/quorate
 	tests/peers/snapshots $(BUILT)/quorate
@@ -253,7 +263,7 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
 
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
-	$(TEST_OPTIMISED) --test api_clients -- --peers
+	$(TEST_OPTIMISED) --test api_clients -- --include-ignored --peers
 
 peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd; Prometheus; other CNI plugins, kube-proxy and containerd 2; devices
 	tests/node/run settings $(BUILT)/quorate
@@ -263,20 +273,19 @@ peer-node: root build ## Of these: the same pods on the kubelet and on our node;
 	tests/node/run monitoring $(BUILT)/quorate
 
 peer-federation: root dns-tools build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite (needs unbound and dig)
-	$(TEST_OPTIMISED) --test federation -- --peers
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --peers
 
 diff-api: tools ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
 
 conformance e2e: export PATTERN = $(value FOCUS)
-conformance e2e: LABEL = -label "commit $$(git rev-parse --short=8 HEAD)"
 conformance: root tools ## Upstream's conformance tests, or those of FOCUS='PATTERN'; writes docs/conformance.md (needs Go; compiles them once)
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -built $(BUILT) $(LABEL) -document docs/conformance.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(FLAGS)
 
 e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; writes docs/e2e.md
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -list e2e -limit 5m -built $(BUILT) $(LABEL) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
 
 ##@ Benchmarks
 
@@ -318,7 +327,7 @@ bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd 
 	CARGO="$(CARGO)" bench/store $(TARGET)/bench-store.md
 
 bench-federation: root dns-tools build ## The figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs unbound and dig)
-	$(TEST_OPTIMISED) --test federation -- --bench
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --bench
 
 ALL_ROUND_TRIPS := 0,2,20,40,80
 failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N, ROUND_TRIPS=MS,MS (needs Go)

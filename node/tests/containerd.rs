@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use api::Api;
 use futures::FutureExt;
+use libtest_mimic::{Arguments, Completion, Trial};
 use machine::Machine;
 use quorate_env::{Clock, Env, Scope};
 use quorate_node::containerd::Containerd;
@@ -63,12 +64,23 @@ fn main() -> ExitCode {
         ("pods_that_fill_the_disk_are_evicted", pods_that_fill_the_disk_are_evicted),
         ("pods_go_on_when_a_part_of_the_agent_fails", pods_go_on_when_a_part_of_the_agent_fails),
     ];
-    let chosen = std::env::args().nth(1).filter(|word| !word.starts_with('-')).unwrap_or_default();
-    for (name, test) in tests.into_iter().filter(|(name, _)| name.contains(&chosen)) {
-        test();
-        println!("test {name} ... ok");
-    }
-    ExitCode::SUCCESS
+
+    // One at a time, since they share a cgroup.
+    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    let runs_ignored = arguments.ignored || arguments.include_ignored;
+    let trials = tests.map(|(name, test)| {
+        let trial = Trial::ignorable_test(name, move || {
+            if !runs_ignored {
+                return Ok(Completion::ignored_with("needs root"));
+            }
+            test();
+            Ok(Completion::Completed)
+        });
+        // Only for `--ignored`, which selects by this flag: a flagged test reports no reason.
+        trial.with_ignored_flag(runs_ignored)
+    });
+
+    libtest_mimic::run(&arguments, trials.into()).exit_code()
 }
 
 /// containerd calls this binary by the plugin's name.

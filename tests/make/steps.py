@@ -15,7 +15,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -34,6 +34,9 @@ LAST_LINES = 25
 #: Not worth repeating: blank lines, tests that passed, and the frames of backtraces.
 NOISE = re.compile(r"^$|\.\.\. ok$|^ +(\d+: |at )")
 HARNESSES = ("api_clients", "clients", "cluster", "federation")
+#: Targets of the Makefile.
+NEED_ROOT = ("chaos-short", "scenarios-short", "zone-loss")
+IGNORED = re.compile(r"^test .* \.\.\. ignored(?:, | \()([^)]*)")
 
 
 @dataclass
@@ -77,6 +80,8 @@ def raise_priority(process: int) -> None:
 class Runner:
     def __init__(self) -> None:
         self.results: list[Result] = []
+        #: The reason of each ignored test.
+        self.ignored: list[str] = []
         self.interrupted = False
         self._running: set[subprocess.Popen[bytes]] = set()
         self._idle_is_over = False
@@ -109,6 +114,7 @@ class Runner:
                 for line in output:
                     text = line.decode(errors="replace").rstrip()
                     print(f"[{step.name}] {text}\n", end="", flush=True)
+                    self.ignored.extend(IGNORED.findall(text))
                     if not NOISE.search(text):
                         last_lines.append(text)
 
@@ -138,7 +144,7 @@ class Runner:
         linters.result()
 
 
-def programs(messages: Path) -> dict[str, Step]:
+def programs(messages: Path, flags: Sequence[str]) -> dict[str, Step]:
     """Each test program, by package and target."""
     found = {}
     for message in map(json.loads, messages.read_text().splitlines()):
@@ -147,16 +153,16 @@ def programs(messages: Path) -> dict[str, Step]:
             kind = target["kind"][0]
             name = {"test": target["name"], "bin": f"bin {target['name']}"}.get(kind, kind)
             name = f"{os.path.relpath(folder)} {name}"
-            found[name] = Step(name, [message["executable"]], folder)
+            found[name] = Step(name, [message["executable"], *flags], folder)
     return dict(sorted(found.items()))
 
 
 def make(target: str) -> Step:
-    done = [f"--assume-old={name}" for name in ("setup", "format", "programs")]
+    done = [f"--assume-old={name}" for name in ("root", "setup", "format", "programs")]
     return Step(target, ["make", "--no-print-directory", *done, target])
 
 
-def plan_of(goal: str, compiled: dict[str, Step], words: list[str]) -> Plan:
+def plan_of(goal: str, compiled: dict[str, Step], words: list[str], root: bool = True) -> Plan:
     def part(harness: str, *arguments: str) -> Step:
         step = compiled[f"tests {harness}"]
         return Step(" ".join([harness, *arguments]), [*step.command, *arguments], step.folder)
@@ -173,6 +179,9 @@ def plan_of(goal: str, compiled: dict[str, Step], words: list[str]) -> Plan:
         plan.shared += [make("zone-loss")]
         plan.linters = [make("clippy"), make("lint-scripts")]
         plan.simulations = [make("simulation"), make("simulation-control-plane")]
+    if not root:
+        plan.apart = [step for step in plan.apart if step.name not in NEED_ROOT]
+        plan.shared = [step for step in plan.shared if step.name not in NEED_ROOT]
     return plan
 
 
@@ -189,6 +198,11 @@ def conclude(results: Sequence[Result], filtered: bool, seconds: float) -> bool:
     return bool(ran) and not failed
 
 
+def left_out(reasons: Sequence[str]) -> str:
+    tests = [f"{count} tests ({reason})" for reason, count in sorted(Counter(reasons).items())]
+    return f"left out: {', '.join([*tests, *NEED_ROOT])}; run make test as root for all of it"
+
+
 def main() -> int:
     if len(sys.argv) < 3 or sys.argv[1] not in ("test", "cluster-tests"):
         sys.exit(__doc__)
@@ -199,8 +213,12 @@ def main() -> int:
     began, runner = time.monotonic(), Runner()
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, runner.interrupt)
-    runner.execute(plan_of(goal, programs(Path(messages)), words), int(side_by_side))
+    root = os.geteuid() == 0
+    compiled = programs(Path(messages), ["--include-ignored"] if root else [])
+    runner.execute(plan_of(goal, compiled, words, root), int(side_by_side))
     passed = conclude(runner.results, bool(words), time.monotonic() - began)
+    if not root:
+        print(left_out(runner.ignored))
     if runner.interrupted:
         print("interrupted: the other steps were not run")
     return 0 if passed and not runner.interrupted else 1

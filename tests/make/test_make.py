@@ -110,6 +110,16 @@ class Steps(unittest.TestCase):
         plan = steps.plan_of("test", {name: Step(name, [name]) for name in names}, [])
         self.assertEqual({step.command[0] for step in plan.unit + plan.apart + plan.shared}, {*names, "make"})
 
+    def test_without_root_what_is_left_out_is_named(self) -> None:
+        compiled = {f"tests {name}": Step(name, [name]) for name in (*steps.HARNESSES, "demo")}
+        plan = steps.plan_of("test", compiled, [], root=False)
+        self.assertEqual({step.command[0] for step in plan.apart + plan.shared}, {*steps.HARNESSES, "demo"})
+
+        runner = steps.Runner()
+        runner.run(self.step("some", "seq -f 'test %g ... ignored, needs root' 2; echo test ignored ... ok"))
+        expected = "left out: 2 tests (needs root), chaos-short, scenarios-short, zone-loss"
+        self.assertEqual(steps.left_out(runner.ignored).partition(";")[0], expected)
+
     def test_the_cause_of_a_failure_follows_the_table(self) -> None:
         runner = steps.Runner()
         runner.run(self.step("bad", "echo panicked; seq -f '  %g: frame' 99; seq -f 'test %g ... ok' 99; exit 101"))

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const MAX_FILE_LINES: usize = 800;
-const MAX_FUNCTION_LINES: usize = 70;
+/// Without blank lines and comments, as Clippy counts.
+const MAX_FUNCTION_LINES: usize = 100;
 /// What every crate's head must tell, beside its purpose.
 const HEAD_WORDS: [&str; 5] = ["now", "Start at", "Flow", "nvariants", "Bounds"];
 /// Of the peers' and the runtime's protocols.
@@ -61,7 +62,14 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-cel", BTreeSet::from(["quorate-api"])),
         ("quorate-scheduler", leaf.into_iter().chain(["quorate-cel"]).collect()),
         ("quorate-controllers", BTreeSet::from(leaf)),
-        ("quorate-node", BTreeSet::from(leaf)),
+        ("quorate-node-network", BTreeSet::from(leaf)),
+        ("quorate-node", leaf.into_iter().chain(["quorate-node-network"]).collect()),
+        (
+            "quorate-operations",
+            leaf.into_iter()
+                .chain(["quorate-raft-store", "quorate-apiserver", "quorate-apiserver-encryption"])
+                .collect(),
+        ),
         ("quorate-federation", BTreeSet::from(leaf)),
         ("quorate-console", BTreeSet::from(leaf)),
         (
@@ -75,6 +83,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-controllers",
                 "quorate-node",
                 "quorate-federation",
+                "quorate-operations",
             ]),
         ),
         (
@@ -88,6 +97,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-controllers",
                 "quorate-node",
                 "quorate-federation",
+                "quorate-operations",
                 "quorate-console",
                 "quorate-backup",
                 "quorate-reflector",
@@ -162,27 +172,42 @@ fn every_dependency_is_used() {
     assert_eq!(unused, Vec::<String>::new(), "dependencies that no code names");
 }
 
-/// Otherwise `make check` compiles dependencies a second time, or one of our crates with full optimisation.
+/// Each external crate that `cargo tree` prints with these arguments, with its features.
+fn resolved(arguments: &[&str]) -> BTreeSet<String> {
+    let mut cargo = std::process::Command::new("cargo");
+    cargo.args(["tree", "--offline", "--color=never", "--prefix=none", "--format={p}:{f}"]).args(arguments);
+    let output = cargo.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    let external = text.lines().filter(|line| !line.is_empty() && !line.contains(" (/"));
+    external.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
 #[test]
-fn the_quick_build_knows_every_crate_and_dependency() {
-    let packages = packages();
-    let profile = std::fs::read_to_string(repository().join(".cargo/quick.toml")).unwrap();
-    let pins = packages.iter().find(|package| package.name.as_str() == FEATURES).unwrap();
-    let mut missing = BTreeSet::new();
-    for package in packages.iter().filter(|package| package.name.starts_with("quorate") && package.id != pins.id) {
-        if !profile.lines().any(|line| line.starts_with(&format!("{} =", package.name))) {
-            missing.insert(format!(".cargo/quick.toml: {}", package.name));
-        }
-        for edge in package.dependencies.iter().filter(|edge| edge.path.is_none()) {
-            let covers = |pin: &cargo_metadata::Dependency| {
-                pin.name == edge.name && edge.features.iter().all(|feature| pin.features.contains(feature))
-            };
-            if !pins.dependencies.iter().any(covers) {
-                missing.insert(format!("tests/features/Cargo.toml: {} {:?}", edge.name, edge.features));
-            }
-        }
-    }
-    assert_eq!(missing, BTreeSet::new());
+fn building_testing_and_checking_one_crate_share_their_dependencies() {
+    let pinned = resolved(&["--package", FEATURES]);
+    let built = resolved(&["--workspace", "--edges=no-dev"]);
+    let tested = resolved(&["--workspace"]);
+
+    let differing: Vec<_> = built.difference(&pinned).chain(pinned.difference(&tested)).collect();
+    assert!(differing.is_empty(), "add these, with all their features, to tests/features/Cargo.toml: {differing:?}");
+}
+
+/// The row "*" of a profile outranks cargo's defaults for macros and build scripts.
+#[test]
+fn macros_and_build_scripts_are_not_optimised() {
+    let manifest = std::fs::read_to_string(repository().join("Cargo.toml")).unwrap();
+    let rows: Vec<_> = manifest.lines().filter(|line| !line.starts_with('#') && line.contains(r#""*""#)).collect();
+
+    assert!(rows.iter().all(|row| row.starts_with(r#""*" = {"#) && !row.contains("opt-level")), "{rows:?}");
+}
+
+#[test]
+#[cfg_attr(not(debug_assertions), ignore = "needs the dev profile")]
+#[should_panic(expected = "overflow")]
+fn tests_check_arithmetic() {
+    std::hint::black_box(std::hint::black_box(u8::MAX) + 1);
 }
 
 #[test]
@@ -318,7 +343,8 @@ fn long_functions(text: &str) -> Vec<(usize, usize)> {
             continue;
         }
         let closing = format!("{}}}", " ".repeat(indentation));
-        let length = lines[start..].iter().position(|line| *line == closing).map_or(0, |at| at + 1);
+        let mut code = lines[start..].iter().filter(|line| !line.trim().is_empty() && !line.trim().starts_with("//"));
+        let length = code.position(|line| *line == closing).map_or(0, |at| at + 1);
         let excused = lines[start.saturating_sub(6)..start].iter().any(|line| line.contains("too_many_lines"));
         if length > MAX_FUNCTION_LINES && !excused {
             long.push((start + 1, length));
@@ -329,7 +355,7 @@ fn long_functions(text: &str) -> Vec<(usize, usize)> {
 
 #[test]
 fn a_long_function_is_found_and_an_excused_one_is_not() {
-    let body = "    x();\n".repeat(MAX_FUNCTION_LINES);
+    let body = "    // Why.\n    x();\n\n".repeat(MAX_FUNCTION_LINES);
     let plain = format!("pub async fn long() {{\n{body}}}\n");
     assert_eq!(long_functions(&plain), [(1, MAX_FUNCTION_LINES + 2)]);
     let excused = format!("#[expect(clippy::too_many_lines, reason = \"a table\")]\n{plain}");
@@ -343,7 +369,9 @@ fn nothing_is_left_for_later_without_saying_so() {
     for path in rust_files().into_iter().filter(|path| !path.ends_with("tests/architecture.rs")) {
         let text = std::fs::read_to_string(&path).unwrap();
         for (number, line) in text.lines().enumerate() {
-            if words.iter().any(|word| line.contains(word)) {
+            // `make test` runs these as root.
+            let needs_root = line.trim() == r#"#[ignore = "needs root"]"#;
+            if !needs_root && words.iter().any(|word| line.contains(word)) {
                 found.push(format!("{}:{}", path.display(), number + 1));
             }
         }

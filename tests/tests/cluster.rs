@@ -2,37 +2,24 @@
 //! of its own, which the usual test harness with its threads could not enter.
 //!
 //! `make cluster-tests FILTER=NAME` runs the scenarios whose name contains NAME. `--shared` selects those that may run
-//! beside another cluster, and `--apart` all others.
+//! beside another cluster, and `--apart` all others. Without `--include-ignored` the nodes are simulated.
 
 use std::process::ExitCode;
-use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use quorate_tests::cluster::{Cluster, Runtime};
 use quorate_tests::interrupt;
 use quorate_tests::lab::{Lab, leftovers};
-use quorate_tests::runner::NO_MATCH;
+use quorate_tests::runner::Runner;
 use quorate_tests::scenario::{self, Scenario};
 use quorate_tests::tools::Tools;
 
-#[expect(clippy::print_stdout, reason = "this is the test runner")]
 fn main() -> ExitCode {
-    let wanted = std::env::args().skip(1).find(|word| !word.starts_with('-'));
-    let outcome = run_all(wanted.as_deref());
-    match outcome {
-        Ok((0, 0)) => {
-            println!("\n0 passed, 0 failed");
-            ExitCode::from(NO_MATCH)
-        }
-        Ok((passed, failed)) => {
-            println!("\n{passed} passed, {failed} failed");
-            if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
-        Err(error) => {
-            println!("cluster: {error:#}\n\n0 passed, 1 failed");
-            ExitCode::FAILURE
-        }
+    let mut runner = Runner::new("cluster");
+    if let Err(error) = run_all(&mut runner) {
+        runner.fail("the cluster starts, stops and leaves nothing behind", &error);
     }
+    runner.conclude()
 }
 
 fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
@@ -52,18 +39,22 @@ fn can_share(name: &str, runtime: Runtime) -> bool {
     patient.iter().any(|(other, _)| *other == name) || name.starts_with("up with a containerd")
 }
 
-#[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "this is the test runner, in real time")]
-fn run_all(wanted: Option<&str>) -> Result<(usize, usize)> {
-    let tools = Tools::prepare()?;
-    let (runtime, reason) = Runtime::available(&tools);
-    if let Some(reason) = reason {
-        ensure!(!nix::unistd::geteuid().is_root(), "root, but no real containers: {reason}");
-        println!("cluster: {reason}, so the scenarios that need real containers are not run");
-    }
-    let mut chosen = scenarios(runtime);
-    chosen.retain(|(name, _)| wanted.is_none_or(|wanted| name.contains(wanted)));
+fn run_all(runner: &mut Runner) -> Result<()> {
+    let runtime = if runner.runs_ignored() { Runtime::Containerd } else { Runtime::Simulated };
+    let rootless = if runner.runs_ignored() { Vec::new() } else { scenarios(Runtime::Simulated) };
+    let mut chosen = scenarios(Runtime::Containerd);
+    chosen.retain(|(name, _)| {
+        let needs_root = rootless.iter().all(|(other, _)| other != name);
+        runner.set_ignore_reason(needs_root.then_some("needs root"));
+        runner.select(name)
+    });
     if chosen.is_empty() {
-        return Ok((0, 0));
+        return Ok(());
+    }
+
+    let tools = Tools::prepare()?;
+    if runtime == Runtime::Containerd {
+        tools.images.as_ref().map_err(|reason| anyhow!("no real containers: {reason}"))?;
     }
     if chosen.iter().any(|(name, _)| name.contains(scenario::volumes::NEEDS_PYTHON)) {
         quorate_tests::etcd::python::clients()?;
@@ -74,29 +65,17 @@ fn run_all(wanted: Option<&str>) -> Result<(usize, usize)> {
     let dir = lab.dir.clone();
     let mut cluster = Cluster::start_with(tools, lab, runtime, 3, &["--load-balancer", "nodes"])?;
     cluster.add_nodes(2)?;
-    let (mut passed, mut failed) = (0, 0);
+
     for (name, scenario) in chosen {
         interrupt::check()?;
-        let started = Instant::now();
-        match scenario(&mut cluster) {
-            Ok(()) => {
-                passed += 1;
-                println!("test {name} ... ok ({:.2} s)", started.elapsed().as_secs_f64());
-            }
-            Err(error) => {
-                failed += 1;
-                cluster.lab.keep_files();
-                println!("test {name} ... FAILED\n{error:#}");
-            }
-        }
+        #[expect(clippy::disallowed_methods, reason = "it reports real time")]
+        let started = std::time::Instant::now();
+        let outcome = scenario(&mut cluster).inspect_err(|_| cluster.lab.keep_files());
+        runner.record(name, outcome, started);
     }
+
     cluster.stop()?;
     let left = leftovers(&dir)?;
-    if left.is_empty() {
-        passed += 1;
-    } else {
-        failed += 1;
-        println!("test nothing is left behind ... FAILED\n{}", left.join("\n"));
-    }
-    Ok((passed, failed))
+    ensure!(left.is_empty(), "left behind:\n{}", left.join("\n"));
+    Ok(())
 }

@@ -29,7 +29,9 @@ fn make_starts_programs_that_there_are() {
     for target in ["demo", "simulation", "chaos-short", "chaos", "failover", "calm"] {
         let output = Command::new("make").args(["--dry-run", target]).current_dir(&repository).output().unwrap();
         let lines = String::from_utf8(output.stdout).unwrap();
-        let program = lines.split_whitespace().find(|word| word.contains("/release/quorate-"));
+        let program = lines
+            .split_whitespace()
+            .find(|word| word.contains("/release/quorate-") || word.contains("/debug/quorate-"));
         let program = Path::new(program.unwrap_or_else(|| panic!("make {target} starts nothing of ours:\n{lines}")));
         // Some targets start the optimised build, which `make test` does not need.
         let program = Path::new(env!("CARGO_BIN_EXE_quorate-demo")).with_file_name(program.file_name().unwrap());

@@ -16,6 +16,7 @@ const ON_STORE: [&str; 3] = ["kubectl", "kube-apiserver", "etcdctl"];
 
 fn main() -> ExitCode {
     let mut runner = Runner::new("peers");
+    runner.set_ignore_reason(Some("needs a peer: make peer-servers"));
     etcdctl_on_quorate(&mut runner);
     test(&mut runner, "kube-apiserver on quorate store", &ON_STORE, etcd::apiserver::runs);
     runner.conclude()

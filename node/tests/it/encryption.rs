@@ -1,4 +1,5 @@
 //! WireGuard between nodes. `n1` and `n2` use the kernel's if it has one, and `n3` always runs it in user space.
+#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use serde_json::json;
 
@@ -20,6 +21,7 @@ fn age_key(node: &mut Node, room: &Room) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_talk_only_through_the_tunnel_also_across_a_rotation_and_without_the_agent() {
     let room = Room::new();
     let (mut n1, n2, n3) = (room.node(1), room.node(2), room.distant_node(3));

@@ -12,6 +12,7 @@ use crate::services::{VIP, answering, service, slice};
 const BALANCER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
 #[test]
+#[ignore = "needs root"]
 fn source_ranges_restrict_load_balancer_addresses_and_node_ports() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -60,6 +61,7 @@ fn health(from: &Namespace, node: Ipv4Addr) -> Result<(String, Value), std::io::
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_health_check_port_says_whether_the_node_has_an_endpoint() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -82,6 +84,7 @@ fn the_health_check_port_says_whether_the_node_has_an_endpoint() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hints_keep_traffic_in_the_zone_of_the_node() {
     let room = Room::new();
     let n1 = room.node(1);

@@ -1,4 +1,4 @@
-//! The node's parts against a real kernel. Needs root; every test makes its own network namespaces and removes them.
+//! The node's parts against a real kernel. Tests that need root make their own network namespaces and remove them.
 #![expect(clippy::unwrap_used, clippy::panic, clippy::print_stderr, reason = "test helpers fail by panicking")]
 
 mod api;

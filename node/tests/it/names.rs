@@ -49,6 +49,7 @@ fn texts(records: &[Record]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_resolve_services_over_udp_and_tcp() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -77,6 +78,7 @@ fn pods_resolve_services_over_udp_and_tcp() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_large_answer_is_cut_over_udp_and_whole_over_tcp() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -99,6 +101,7 @@ fn a_large_answer_is_cut_over_udp_and_whole_over_tcp() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn other_names_are_relayed_to_the_resolver_outside() {
     let room = Room::new();
     let n1 = room.node(1);

@@ -10,6 +10,7 @@ use crate::policies::resolves;
 use crate::services::{VIP, service, slice};
 
 #[test]
+#[ignore = "needs root"]
 fn nodes_without_a_shared_link_use_vxlan_and_the_others_route_directly() {
     const BYTES: usize = 1 << 20;
     let room = Room::new();
@@ -57,6 +58,7 @@ fn nodes_without_a_shared_link_use_vxlan_and_the_others_route_directly() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_tunnel_gets_its_hardware_address_back_and_follows_the_port_label() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.distant_node(2));
@@ -80,6 +82,7 @@ fn the_tunnel_gets_its_hardware_address_back_and_follows_the_port_label() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn flushed_rules_and_routes_come_back_without_a_change_in_the_api() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -97,6 +100,7 @@ fn flushed_rules_and_routes_come_back_without_a_change_in_the_api() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_keep_their_network_where_iptables_drops_by_default() {
     let room = Room::new();
     let (mut n1, n2) = (room.node(1), room.node(2));
@@ -127,6 +131,7 @@ fn pods_keep_their_network_where_iptables_drops_by_default() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_udp_flow_that_began_while_a_host_port_was_closed_reaches_the_next_pod() {
     let room = Room::new();
     let n1 = room.node(1);

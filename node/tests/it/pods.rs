@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::lab::{Namespace, Room, answer, ask_tcp, eventually, serve};
 
 #[test]
+#[ignore = "needs root"]
 fn pods_of_one_node_and_of_two_reach_each_other_with_their_own_addresses() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -24,6 +25,7 @@ fn pods_of_one_node_and_of_two_reach_each_other_with_their_own_addresses() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_has_a_host_route_a_neighbour_and_the_uplinks_mtu() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -39,6 +41,7 @@ fn a_pod_has_a_host_route_a_neighbour_and_the_uplinks_mtu() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn add_twice_is_the_same_and_delete_leaves_nothing() {
     let room = Room::new();
     let mut n1 = room.node(1);
@@ -64,6 +67,7 @@ fn add_twice_is_the_same_and_delete_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn traffic_that_leaves_the_cluster_carries_the_nodes_address() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -75,6 +79,7 @@ fn traffic_that_leaves_the_cluster_carries_the_nodes_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_ports_lead_to_the_pod_and_go_with_it() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -103,6 +108,7 @@ fn host_ports_lead_to_the_pod_and_go_with_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn routes_follow_the_nodes() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -128,6 +134,7 @@ fn routes_follow_the_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn loopback_is_set_up_without_the_agent() {
     let namespace = Namespace::new("lo");
     assert!(!namespace.ip(&["link", "show", "lo"]).contains(",UP"));
@@ -145,6 +152,7 @@ fn loopback_is_set_up_without_the_agent() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_machine_that_stops_being_a_node_keeps_nothing() {
     let room = Room::new();
     let (mut n1, _n2) = (room.node(1), room.node(2));

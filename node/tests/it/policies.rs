@@ -47,6 +47,7 @@ fn egress(room: &Room, rules: Value) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ingress_follows_policies_and_labels_and_costs_nothing_without_them() {
     let room = room();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -76,6 +77,7 @@ fn ingress_follows_policies_and_labels_and_costs_nothing_without_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_named_port_means_what_each_destination_says() {
     let room = room();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -89,6 +91,7 @@ fn a_named_port_means_what_each_destination_says() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_isolated_pod_reaches_itself_through_its_service() {
     let room = room();
     let n1 = room.node(1);
@@ -119,6 +122,7 @@ pub(crate) fn resolves(from: &Namespace) -> (bool, bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_usual_rule_for_kube_dns_keeps_lookups_working_and_opens_nothing_else() {
     let room = room();
     let n1 = room.node(1);
@@ -145,6 +149,7 @@ fn the_usual_rule_for_kube_dns_keeps_lookups_working_and_opens_nothing_else() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered() {
     let room = room();
     let mut n1 = room.node(1);
@@ -178,6 +183,7 @@ fn a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ten_thousand_blocks_with_exceptions_and_port_ranges_are_enforced() {
     let room = room();
     let n1 = room.node(1);
@@ -195,6 +201,7 @@ fn ten_thousand_blocks_with_exceptions_and_port_ranges_are_enforced() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_cannot_borrow_the_address_of_an_allowed_one() {
     let room = room();
     let n1 = room.node(1);

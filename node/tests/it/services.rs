@@ -60,6 +60,7 @@ fn names(pods: &[&Pod]) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_cluster_ip_spreads_over_all_endpoints_and_keeps_the_clients_address() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -87,6 +88,7 @@ fn a_cluster_ip_spreads_over_all_endpoints_and_keeps_the_clients_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_reaches_itself_through_its_service() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -100,6 +102,7 @@ fn a_pod_reaches_itself_through_its_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_endpoints_a_service_refuses_and_recovers() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -120,6 +123,7 @@ fn without_endpoints_a_service_refuses_and_recovers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn terminating_endpoints_serve_only_when_nobody_else_does() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -140,6 +144,7 @@ fn terminating_endpoints_serve_only_when_nobody_else_does() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn affinity_keeps_a_client_on_its_endpoint_until_that_goes() {
     let room = Room::new();
     let mut n1 = room.node(1);
@@ -169,6 +174,7 @@ fn affinity_keeps_a_client_on_its_endpoint_until_that_goes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_ports_work_on_every_node_from_outside() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -196,6 +202,7 @@ fn node_ports_work_on_every_node_from_outside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn external_addresses_lead_to_the_endpoints() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -209,6 +216,7 @@ fn external_addresses_lead_to_the_endpoints() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn internal_policy_local_means_this_node_only() {
     let room = Room::new();
     let (n1, n2) = (room.node(1), room.node(2));
@@ -230,6 +238,7 @@ fn internal_policy_local_means_this_node_only() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_udp_client_leaves_an_endpoint_that_went_away() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -250,6 +259,7 @@ fn a_udp_client_leaves_an_endpoint_that_went_away() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn endpoints_made_by_hand_serve_without_a_slice() {
     let room = Room::new();
     let n1 = room.node(1);
@@ -265,6 +275,7 @@ fn endpoints_made_by_hand_serve_without_a_slice() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_restarted_agent_replaces_rules_of_another_version() {
     let room = Room::new();
     let mut n1 = room.node(1);

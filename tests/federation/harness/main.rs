@@ -31,6 +31,7 @@ use quorate_tests::{answer, interrupt};
 const TIERS: [&str; 3] = ["long", "peers", "bench"];
 /// Short forms that run at once.
 const LABS_MAX: usize = 3;
+const NEEDS_ROOT: Option<&str> = Some("needs root");
 
 type Scenario = fn(&mut Federation) -> Result<()>;
 
@@ -69,29 +70,34 @@ fn main() -> ExitCode {
 fn test_all(runner: &mut Runner) -> Result<()> {
     let is_given = |flag: &&str| std::env::args().any(|word| word.strip_prefix("--") == Some(flag));
     let (tier, is_alone) = (TIERS.into_iter().find(is_given).unwrap_or_default(), is_given(&"alone"));
-    let mut tools = Tools::prepare()?;
-    tools.quorate = std::path::absolute(&tools.quorate)?;
+    runner.set_ignore_reason(NEEDS_ROOT);
     interrupt::watch()?;
     let (scripts, scenarios) = (scripts(tier)?, SCENARIOS.iter().filter(|(of, ..)| *of == tier));
     if tier.is_empty() && !is_alone {
         let names = scenarios.map(|(_, name, _)| *name).chain(scripts.iter().rev().map(|(name, _)| name.as_str()));
-        let names: Vec<_> = names.filter(|name| runner.wants(name)).collect();
+        let names: Vec<_> = names.filter(|name| runner.select(name)).collect();
         side_by_side(runner, &names);
         return Ok(());
     }
     if !is_alone {
-        simulation::test(runner, tier);
+        simulate(runner, tier);
     }
     let is_wanted = |name: &str| !is_alone || std::env::args().any(|word| word == name);
     for (name, path) in scripts.iter().filter(|(name, _)| is_wanted(name)) {
         interrupt::check()?;
-        runner.test(name, |directory| play(&tools, path, directory));
+        runner.test(name, |directory| play(path, directory));
     }
     for (_, name, scenario) in scenarios.filter(|(_, name, _)| is_wanted(name)) {
         interrupt::check()?;
-        runner.test(name, |directory| in_lab(&tools, directory, scenario));
+        runner.test(name, |directory| in_lab(directory, scenario));
     }
     Ok(())
+}
+
+fn simulate(runner: &mut Runner, tier: &str) {
+    runner.set_ignore_reason(None);
+    simulation::test(runner, tier);
+    runner.set_ignore_reason(NEEDS_ROOT);
 }
 
 /// Runs each named short form in a process of its own, in this order, and the simulation meanwhile.
@@ -99,7 +105,7 @@ fn side_by_side(runner: &mut Runner, names: &[&str]) {
     let next = AtomicUsize::new(0);
     let alone = |name: &str| -> Result<()> {
         interrupt::check()?;
-        let output = Command::new(std::env::current_exe()?).args(["--alone", name]).output()?;
+        let output = Command::new(std::env::current_exe()?).args(["--include-ignored", "--alone", name]).output()?;
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         ensure!(output.status.success(), "{said}");
         said.lines()
@@ -119,7 +125,7 @@ fn side_by_side(runner: &mut Runner, names: &[&str]) {
                 }
             });
         }
-        simulation::test(runner, "");
+        simulate(runner, "");
         for (name, outcome, started) in outcomes {
             runner.record(name, outcome, started);
         }
@@ -145,7 +151,7 @@ fn scripts(tier: &str) -> Result<Vec<(String, PathBuf)>> {
     Ok(scripts)
 }
 
-fn play(tools: &Tools, path: &Path, directory: &Path) -> Result<()> {
+fn play(path: &Path, directory: &Path) -> Result<()> {
     let script = Script::read_with_directives(path)?;
     // Nothing can be fetched from inside a lab.
     let mut programs = Vec::new();
@@ -158,15 +164,18 @@ fn play(tools: &Tools, path: &Path, directory: &Path) -> Result<()> {
         build.args(words);
         programs.push(run(build)?.trim().into());
     }
-    in_lab(tools, directory, |federation| {
+    in_lab(directory, |federation| {
         programs.splice(0..0, federation.programs());
         shell::play_on(&script, federation, &programs, directory)
     })
 }
 
-fn in_lab(tools: &Tools, directory: &Path, body: impl FnOnce(&mut Federation) -> Result<()> + Send) -> Result<()> {
+fn in_lab(directory: &Path, body: impl FnOnce(&mut Federation) -> Result<()> + Send) -> Result<()> {
+    let mut tools = Tools::prepare()?;
+    tools.quorate = std::path::absolute(&tools.quorate)?;
+
     let test = || {
-        let mut federation = Federation::enter(tools.clone(), directory)?;
+        let mut federation = Federation::enter(tools, directory)?;
         let outcome = body(&mut federation).map_err(|error| anyhow!("{error:#}\n{}", federation.log_tails()));
         outcome.and(federation.stop())
     };

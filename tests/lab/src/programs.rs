@@ -43,7 +43,7 @@ pub fn quorate_binary() -> Result<PathBuf> {
     }
     let own = std::env::current_exe()?;
     let beside = own.ancestors().skip(1).take(2).map(|folder| folder.join("quorate")).find(|path| path.is_file());
-    beside.context("no `quorate` beside this program: build it with `cargo build --release`, or set QUORATE_BIN")
+    beside.context("no `quorate` beside this program: build it with `cargo build`, or set QUORATE_BIN")
 }
 
 /// The folder of upstream's programs named, which are built where they are missing.

@@ -31,6 +31,7 @@ const BESIDE_THE_PEER: [(&str, Test); 9] = [
 
 fn main() -> ExitCode {
     let mut runner = Runner::new("wire");
+    runner.set_ignore_reason(Some("needs a peer: make peer-servers"));
     runner.test("golden files of k8s.io/api", |_| golden::round_trip());
     if let Err(error) = beside_the_peer(&mut runner) {
         runner.fail("both servers start and stop", &error);
@@ -39,11 +40,12 @@ fn main() -> ExitCode {
 }
 
 fn beside_the_peer(runner: &mut Runner) -> Result<()> {
-    if !BESIDE_THE_PEER.iter().any(|(name, _)| runner.wants(name)) {
+    let chosen: Vec<_> = BESIDE_THE_PEER.iter().filter(|(name, _)| runner.select(name)).collect();
+    if chosen.is_empty() {
         return Ok(());
     }
     let pair = Pair::start(&runner.directory.join("servers"))?;
-    for (name, test) in BESIDE_THE_PEER {
+    for (name, test) in chosen {
         runner.test(name, |_| test(&pair));
     }
     pair.stop()
