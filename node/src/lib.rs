@@ -22,7 +22,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `hex`, `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
+//! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
 //! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `csi`
 //! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`
@@ -50,7 +50,6 @@ pub mod eviction;
 pub mod fencing;
 pub mod fleet;
 mod footprint;
-mod hex;
 mod huge_pages;
 pub mod images;
 mod instruments;
