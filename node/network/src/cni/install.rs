@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use quorate_env::durable::{self, Access};
 use serde_json::json;
 
 use super::plugin::LOOPBACK;
@@ -46,9 +47,7 @@ pub fn install(binary: &Path, bin_dir: &Path, conf_dir: &Path, socket: &Path) ->
     }
     let file = conf_dir.join(if first.is_some() { FIRST_CONFIGURATION_FILE } else { CONFIGURATION_FILE });
     // Runtimes watch the directory and read half-written files; those with another ending they leave alone.
-    let partial = conf_dir.join(format!("{CONFIGURATION_FILE}.partial"));
-    std::fs::write(&partial, conflist(socket)).map_err(at(&partial))?;
-    std::fs::rename(&partial, &file).map_err(at(&file))
+    durable::write(&file, conflist(socket).as_bytes(), Access::Default).map_err(at(&file))
 }
 
 /// The files that [`install`] has made.

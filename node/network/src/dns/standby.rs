@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
+use quorate_env::durable::{self, Access};
 use quorate_env::{Env, Scope, blocking};
 use tokio::sync::watch;
 
@@ -87,9 +88,8 @@ impl Standby {
         while progress.wait_for(|now| now.generation > 0).await.is_ok() {
             let (began, catalog, path) = (env.clock.now(), self.catalog.clone(), self.directory.join(CATALOG_FILE));
             let saved = blocking(move || {
-                let (text, partial) = (catalog.read().to_json()?, path.with_extension("partial"));
-                std::fs::write(&partial, text)?;
-                std::fs::rename(partial, path)
+                let text = catalog.read().to_json()?;
+                durable::write_unsynced(&path, text.as_ref(), Access::Default)
             });
             if let Err(error) = saved.await {
                 tracing::debug!(%error, "the catalog for the DNS standby is not saved");

@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use quorate_env::blocking;
+use quorate_env::durable::{self, Access};
 use rtnetlink::Handle;
 
 use crate::netlink::{self, NetlinkError};
@@ -12,8 +14,11 @@ const IPV6_FILE: &str = "dns-ipv6";
 
 /// Lets [`remove`] find the address.
 pub(super) async fn record(address: IpAddr, state_dir: &Path) {
+    let file = state_dir.join(IPV6_FILE);
+    let write = move || durable::write(&file, address.to_string().as_bytes(), Access::Default);
+
     if address.is_ipv6()
-        && let Err(error) = tokio::fs::write(state_dir.join(IPV6_FILE), address.to_string()).await
+        && let Err(error) = blocking(write).await
     {
         tracing::warn!(%error, %address, "cannot record the DNS address; it will stay on the loopback interface");
     }
@@ -32,8 +37,13 @@ pub(super) async fn remove(handle: &Handle, ipv4: Option<Ipv4Addr>, state_dir: &
     if let Some(address) = ipv4 {
         netlink::remove_host_address(handle, lo, address).await?;
     }
-    match tokio::fs::read_to_string(state_dir.join(IPV6_FILE)).await.ok().and_then(|text| text.parse().ok()) {
-        Some(address) => netlink::remove_ipv6_address(handle, lo, address).await,
-        None => Ok(()),
-    }
+
+    let file = state_dir.join(IPV6_FILE);
+    let Ok(recorded) = tokio::fs::read(&file).await else { return Ok(()) };
+    let Ok(address) = String::from_utf8_lossy(&recorded).parse() else {
+        tracing::warn!(file = %file.display(), "the DNS address record is damaged; remove the address from lo by hand");
+        return Ok(());
+    };
+
+    netlink::remove_ipv6_address(handle, lo, address).await
 }

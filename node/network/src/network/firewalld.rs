@@ -3,9 +3,10 @@
 //! Pods' interfaces get a zone of their own, and two policies forward from and to it. Of the machine's own ports, pods reach only
 //! DNS and the endpoints of Services.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use quorate_env::Clock;
+use quorate_env::durable::{self, Access};
+use quorate_env::{Clock, blocking};
 
 use super::host_firewall::run;
 use crate::proxy::presence::has_chain;
@@ -43,15 +44,15 @@ pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<()>
     }
     for (path, content) in FILES {
         tokio::fs::create_dir_all(Path::new(path).parent().unwrap_or(Path::new("/"))).await?;
-        tokio::fs::write(path, format!("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n{content}\n")).await?;
+        write(path.into(), format!("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n{content}\n")).await?;
     }
-    tokio::fs::write(&marker, "").await?;
+    write(marker.clone(), String::new()).await?;
     // A reload drops what an administrator has not made permanent, so it is used only if firewalld does not know the zone.
     match run(clock, "firewall-cmd", "--zone=quorate --add-interface=qpod+").await {
         Err(error) if error.kind() != std::io::ErrorKind::TimedOut => run(clock, "firewall-cmd", "--reload").await?,
         outcome => outcome?,
     };
-    tokio::fs::write(&marker, ACTIVE).await?;
+    write(marker, ACTIVE.into()).await?;
     tracing::info!("firewalld is running; added the zone quorate and two policies for pod traffic");
     Ok(())
 }
@@ -71,6 +72,10 @@ pub(super) async fn remove(state_dir: &Path, clock: &Clock) {
         tracing::warn!(%error, "the firewalld zone quorate stays until `firewall-cmd --reload`");
     }
     remove_file(&marker).await;
+}
+
+async fn write(path: PathBuf, content: String) -> std::io::Result<()> {
+    blocking(move || durable::write(&path, content.as_bytes(), Access::Default)).await
 }
 
 async fn remove_file(path: &Path) {

@@ -3,7 +3,8 @@
 //! On a dual-stack node, a pod has the same position in the IPv6 range as in the IPv4 range. On an IPv6-only node,
 //! the IPv4 range is `POSITIONS`, whose addresses only name the allocations.
 //!
-//! The files are not synced: they must outlive the agent, not the machine, since no pod outlives the machine either.
+//! A damaged file may describe a running pod, so it stays and its address is not given out. The files are synced so that a
+//! power failure damages none. Removals are not: a file that comes back has lost its network namespace, and is freed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -11,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 use ipnet::{Ipv4Net, Ipv6Net};
+use quorate_env::durable::{self, Access};
 use serde::{Deserialize, Serialize};
 
 use crate::cni::protocol::Ipv6HostPort;
@@ -79,6 +81,8 @@ pub struct Ipam {
     ipv6: BTreeMap<Ipv4Addr, Ipv6Allocation>,
     /// Pods that are being connected or disconnected, or for which that has failed.
     changing: BTreeSet<Ipv4Addr>,
+    /// Addresses whose file cannot be decoded.
+    damaged: BTreeSet<Ipv4Addr>,
     /// Offset after the last address given out: a freed address rests for as long as possible.
     next: u32,
 }
@@ -86,7 +90,7 @@ pub struct Ipam {
 impl Ipam {
     /// Read what earlier runs have given out. Allocations whose network namespace is gone are freed.
     pub fn open(dir: &Path) -> Result<Self, IpamError> {
-        std::fs::create_dir_all(dir).map_err(|source| file_error(dir, "created", source))?;
+        durable::create_dir_all(dir, Access::Default).map_err(|source| file_error(dir, "created", source))?;
         let mut ipam = Self {
             dir: dir.to_owned(),
             range: None,
@@ -95,21 +99,25 @@ impl Ipam {
             by_address: BTreeMap::new(),
             ipv6: BTreeMap::new(),
             changing: BTreeSet::new(),
+            damaged: BTreeSet::new(),
             next: 0,
         };
         let entries = std::fs::read_dir(dir).map_err(|source| file_error(dir, "listed", source))?;
         for entry in entries {
             let path = entry.map_err(|source| file_error(dir, "listed", source))?.path();
             // Other names are half-written files.
-            if path.file_name().and_then(|name| name.to_str()?.parse::<Ipv4Addr>().ok()).is_none() {
+            let Some(address) = path.file_name().and_then(|name| name.to_str()?.parse::<Ipv4Addr>().ok()) else {
                 continue;
-            }
+            };
             let Stored { allocation, ipv6 } = match read(&path) {
                 Ok(stored) => stored,
-                // After a power cut, after which no pod lives that could have the address.
                 Err(IpamError::Format { path, source }) => {
-                    tracing::warn!(path = %path.display(), %source, "a damaged allocation is dropped");
-                    remove(&path)?;
+                    tracing::warn!(
+                        path = %path.display(), %source,
+                        "an allocation file is damaged, so its address stays reserved, without NetworkPolicies or host \
+                         ports; delete any pod that has the address, remove the file and restart the agent"
+                    );
+                    ipam.damaged.insert(address);
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -238,7 +246,7 @@ impl Ipam {
         for step in 0..usable {
             let offset = RESERVED_AT_START + (self.next + step) % usable;
             let address = Ipv4Addr::from_bits(range.network().to_bits() + offset);
-            if !self.by_address.contains_key(&address) {
+            if !self.by_address.contains_key(&address) && !self.damaged.contains(&address) {
                 self.next = (self.next + step + 1) % usable;
                 return Ok(address);
             }
@@ -262,9 +270,7 @@ fn read(path: &Path) -> Result<Stored, IpamError> {
 
 fn write(path: &Path, stored: &Stored) -> Result<(), IpamError> {
     let bytes = serde_json::to_vec(stored).map_err(|source| IpamError::Format { path: path.to_owned(), source })?;
-    let partial = path.with_extension("partial");
-    std::fs::write(&partial, bytes).map_err(|source| file_error(&partial, "written", source))?;
-    std::fs::rename(&partial, path).map_err(|source| file_error(path, "renamed into place", source))
+    durable::write(path, &bytes, Access::Default).map_err(|source| file_error(path, "written", source))
 }
 
 fn remove(path: &Path) -> Result<(), IpamError> {
@@ -356,14 +362,19 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_dropped_and_its_address_given_out_again() {
+    fn a_damaged_file_reserves_its_address_until_it_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", dir.path())).unwrap();
         std::fs::write(dir.path().join("10.244.1.3"), "").unwrap();
         std::fs::write(dir.path().join("10.244.1.4"), "{\"address\":").unwrap();
-        let ipam = Ipam::open(dir.path()).unwrap();
+
+        let mut ipam = ranged(dir.path(), "10.244.1.0/24");
         assert_eq!(ipam.allocations().count(), 1);
-        assert!(!dir.path().join("10.244.1.3").exists() && !dir.path().join("10.244.1.4").exists());
+        assert_eq!(ipam.allocate(ask("b", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 5));
+
+        std::fs::remove_file(dir.path().join("10.244.1.4")).unwrap();
+        let mut ipam = ranged(dir.path(), "10.244.1.0/24");
+        assert_eq!(ipam.allocate(ask("c", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 4));
     }
 
     #[test]

@@ -158,10 +158,9 @@ impl State {
     async fn remove(&mut self, parts: &Parts) -> Result<(), DeviceError> {
         *self = Self::default();
         netlink::delete_link(&parts.netlink, DEVICE).await?;
-        match tokio::fs::remove_file(parts.state_dir.join(keyring::FILE)).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DeviceError::Keys(error)),
-            _ => Ok(()),
-        }
+
+        let file = parts.state_dir.join(keyring::FILE);
+        blocking(move || quorate_env::durable::remove(&file)).await.map_err(DeviceError::Keys)
     }
 
     fn status(&self, failure: Option<DeviceError>) -> Status {

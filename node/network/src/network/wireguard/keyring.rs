@@ -3,13 +3,12 @@
 //! A key is replaced in two steps. The node first publishes the next key beside the current one, and peers accept both. It
 //! switches only after every peer has been offered the next key, so a rotation waits while the API server or the hub is away.
 
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_env::Random;
+use quorate_env::durable::{self, Access};
 use serde::{Deserialize, Serialize};
 
 use super::key::{PrivateKey, PublicKey};
@@ -64,12 +63,7 @@ impl Keyring {
     }
 
     pub(super) fn save(&self, directory: &Path) -> std::io::Result<()> {
-        let temporary = directory.join(format!("{FILE}.new"));
-        let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.sync_all()?;
-        std::fs::rename(temporary, directory.join(FILE))?;
-        std::fs::File::open(directory)?.sync_all()
+        durable::write(&directory.join(FILE), &serde_json::to_vec(self)?, Access::Private)
     }
 }
 
