@@ -3,8 +3,8 @@
 //!
 //! Internal: the `quorate` binary uses this crate. It is not offered to other programs, and may change in any release.
 //!
-//! Knows the store, the API server and the API's client. It knows no node, controller or hub, parses no flags and prints
-//! nothing: the binary passes in options and an `Env`. Errors name the flag that the user has to change.
+//! Knows the store, the API server and the API's client. It knows no node, controller or hub, and parses no flags:
+//! the binary passes in options and an `Env`. Errors name the flag that the user has to change.
 //!
 //! Start at the feature's module. [`upgrade`] is the largest.
 //!
