@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use quorate_api::fencing::{DECISION_ANNOTATION, WORKLOAD_ANNOTATION};
 use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
 use tokio::sync::{Notify, watch};
@@ -33,11 +34,9 @@ use crate::events::{Level, Recorder};
 use crate::proto;
 
 /// Set to `true` on a node that enforces Leases.
-pub const NODE_LABEL: &str = "federation.quorate.io/fencing";
+pub const NODE_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 /// The variable in which a container finds its fencing token.
 pub const EPOCH_VARIABLE: &str = "QUORATE_FENCING_EPOCH";
-const WORKLOAD_ANNOTATION: &str = "federation.quorate.io/at-most-one";
-const DECISION_ANNOTATION: &str = "federation.quorate.io/lease-decision";
 /// The longest value of those annotations: all pods of the node share one request.
 const NAME_MAX: usize = 320;
 /// A wait for a Lease is reported once it has taken this long.
