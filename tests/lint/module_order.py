@@ -23,7 +23,7 @@ from rust.items import end_of, imports, is_for_tests
 from rust.modules import Crate, Definition, Module, Workspace, resolve
 from rust.tokens import Group, Located, Tokens, at, path_at, text_of
 
-ORDERED = ("node", "node/network", "scheduler", "controllers", "federation", "raft-store", "src")
+ORDERED = ("node", "node/network", "scheduler", "controllers", "federation", "raft-store", "operations", "src")
 COMPAT = "compat"
 
 
