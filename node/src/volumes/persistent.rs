@@ -41,6 +41,7 @@ mod nfs;
 pub(crate) mod node_object;
 mod ownership;
 mod paths;
+mod reconstruct;
 mod record;
 mod release;
 
@@ -172,6 +173,9 @@ impl Persistent {
             monitors: Mutex::default(),
             locks: Locks::new(),
         });
+        if !is_simulated {
+            this.find_orphans().await;
+        }
         let (follower, drivers) = (Arc::clone(&this), this.drivers());
         scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node(own_node).await });
         if !is_simulated {
@@ -179,7 +183,7 @@ impl Persistent {
             scope.spawn_lasting_until_cancelled("csi-limits", async move { limited.follow_limits(&updates).await });
             scope.spawn_lasting_until_cancelled("csi-drivers", async move { drivers.run().await });
         }
-        if !this.damage().is_empty() {
+        if !this.damaged.lock().is_empty() {
             this.report_damage();
             let follower = Arc::clone(&this);
             scope.spawn_until_cancelled("volume-records", async move { follower.follow_damage().await });

@@ -57,7 +57,11 @@ fn source(at: Use<'_>, bound: Option<&Bound>) -> Option<Value> {
 
 /// The name of a CSI volume in the node's status.
 pub(super) fn id(at: Use<'_>, bound: Option<&Bound>) -> Option<String> {
-    source(at, bound).map(|csi| format!("kubernetes.io/csi/{}^{}", text(&csi, "/driver"), text(&csi, "/volumeHandle")))
+    source(at, bound).map(|csi| unique_name(text(&csi, "/driver"), text(&csi, "/volumeHandle")))
+}
+
+pub(super) fn unique_name(driver: &str, handle: &str) -> String {
+    format!("kubernetes.io/csi/{driver}^{handle}")
 }
 
 fn capability(at: Use<'_>, bound: Option<&Bound>, source: &Value, driver: &Driver) -> VolumeCapability {

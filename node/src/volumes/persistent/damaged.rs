@@ -1,8 +1,11 @@
 //! Volume records that cannot be read. Each is reported in an event of the Node.
 //!
-//! If the pod still needs the volume, its set-up rebuilds the record from the API. Otherwise the record is dropped once
-//! no mount or file remains that it may have described, or once the operator has deleted it. Until then the pod's
-//! directory stays, and so does whatever may be that volume: its staging, its entry in `volumesInUse`, its local directory.
+//! If the pod still needs the volume, its set-up rebuilds the record from the API. A teardown reconstructs it from
+//! `vol_data.json`. The damaged file is dropped once the pod has no mount or file left that it may have described, or once
+//! the operator has deleted it. Until then the pod's directory stays, and so does whatever may be that volume: its
+//! staging, its entry in `volumesInUse`, its local directory.
+//!
+//! A staging mount without a record is an orphan. It holds no pod, but keeps its disk in `volumesInUse`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,19 +16,37 @@ use quorate_env::blocking;
 
 use super::claim::Bound;
 use super::record::{self, Damage, Key, Publication, Record};
-use super::{Persistent, PersistentError, Use, paths};
+use super::{Persistent, PersistentError, Use, paths, reconstruct};
 use crate::events::{Level, node_reference};
 use crate::kubelet_paths::mountinfo::{self, Mount};
 
 const REVIEW_PERIOD: Duration = Duration::from_secs(10);
 /// Events expire, so the report is repeated.
 const REPORT_PERIOD: Duration = Duration::from_mins(10);
+/// A plain drain would wait for a pod that a damaged record holds.
+const REMEDY: &str = "run `kubectl drain` with --skip-wait-for-delete-timeout=60 and reboot the node";
 
 #[derive(Debug, Default)]
 pub(super) struct Damaged {
     pub(super) records: BTreeMap<Key, Damage>,
-    /// The ids of volumes that were unstaged while a record was damaged. They may leave `volumesInUse`.
+    /// The mount points of orphans.
+    pub(super) orphans: Vec<PathBuf>,
+    /// The ids of volumes that were unstaged in the meantime. They may leave `volumesInUse`.
     pub(super) unstaged: BTreeSet<String>,
+    /// Pod uids. A teardown that is retried must not bring back the volumes that it has released.
+    pub(super) reconstructed: BTreeSet<String>,
+}
+
+impl Damaged {
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.orphans.is_empty()
+    }
+
+    /// Whether an entry of `volumesInUse` stays without a record. A damaged record may stand for any entry.
+    pub(super) fn holds(&self, id: &str) -> bool {
+        let may_be_orphan = self.orphans.iter().any(|mount| paths::may_belong_to(mount, id));
+        (may_be_orphan || !self.records.is_empty()) && !self.unstaged.contains(id)
+    }
 }
 
 impl Persistent {
@@ -34,23 +55,43 @@ impl Persistent {
     }
 
     pub(super) fn report_damage(&self) {
-        for damage in self.damage().values() {
-            let message = format!(
-                "{damage}; the node keeps the volume's data, and rebuilds the record if its pod still runs; \
-                 if this event repeats, drain and reboot the node"
-            );
+        let report = |reason, message: String| {
             tracing::warn!("{message}");
-            self.events.record(node_reference(&self.node), Level::Warning, "UnreadableVolumeRecord", message);
+            self.events.record(node_reference(&self.node), Level::Warning, reason, message);
+        };
+
+        let damaged = self.damaged.lock();
+        for damage in damaged.records.values() {
+            let effect = "the node keeps the volume's data, and tries to rebuild the record";
+            report("UnreadableVolumeRecord", format!("{damage}; {effect}; if this event repeats, {REMEDY}"));
+        }
+
+        // While a record is damaged, its successor may still account for them.
+        for mount in damaged.orphans.iter().filter(|_| damaged.records.is_empty()) {
+            let effect = "is mounted but has no volume record, so its disk stays attached";
+            report("OrphanedVolumeMount", format!("{} {effect}; {REMEDY}", mount.display()));
         }
     }
 
-    /// Runs until no record is damaged. Released records have no pod whose teardown would drop them.
+    pub(super) async fn find_orphans(&self) {
+        let root = self.root.clone();
+        let found = blocking(move || io::Result::Ok((root.canonicalize()?, mountinfo::read()?))).await;
+        let known: Vec<Record> = self.records.lock().values().cloned().collect();
+
+        match found {
+            Ok((root, mounts)) => self.damaged.lock().orphans = orphans(&root, &known, &mounts),
+            Err(error) => tracing::warn!(%error, "cannot look for staged volumes that have no record"),
+        }
+    }
+
+    /// Runs until no damage or orphan is left. Released records have no pod whose teardown would drop them.
     pub(super) async fn follow_damage(&self) {
         let clock = &self.env.clock;
         let released = record::released_dir(&self.root);
         let mut reported = clock.now();
+        let mut was_damaged = !self.damage().is_empty();
 
-        while !self.damage().is_empty() {
+        while !self.damaged.lock().is_empty() {
             clock.sleep(REVIEW_PERIOD).await;
             for (key, damage) in self.damage().into_iter().filter(|(_, damage)| damage.path.starts_with(&released)) {
                 if let Err(why) = self.drop_damaged(&key, damage).await {
@@ -58,9 +99,35 @@ impl Persistent {
                 }
             }
 
-            if clock.now() - reported >= REPORT_PERIOD {
+            let is_damaged = !self.damage().is_empty();
+            self.find_orphans().await;
+            if is_damaged != was_damaged || clock.now() - reported >= REPORT_PERIOD {
                 self.report_damage();
                 reported = clock.now();
+            }
+            was_damaged = is_damaged;
+        }
+    }
+
+    /// Before a teardown. In memory only, since the damaged file stays until these records are stored as released.
+    pub(super) async fn reconstruct(&self, uid: &str) {
+        if self.damage().keys().all(|(pod, _)| pod != uid) {
+            return;
+        }
+
+        let root = self.root.clone();
+        let pod = uid.to_owned();
+        let found = blocking(move || reconstruct::records(&root, &pod)).await;
+        if !self.damaged.lock().reconstructed.insert(uid.to_owned()) {
+            return;
+        }
+
+        let mut records = self.records.lock();
+        for record in found {
+            if records.values().all(|known| known.path != record.path) {
+                // The pod's name for the volume is unknown. This one is unique, and short enough for a file.
+                let name = format!("{:.63}~{:.8}", record.directory, paths::digest(&record.directory));
+                records.insert((uid.to_owned(), name), record);
             }
         }
     }
@@ -125,19 +192,32 @@ impl Persistent {
     }
 }
 
-/// A CSI mount, or a directory with a driver's files, that may be the pod's and that no `known` record describes.
+fn is_described(root: &Path, known: &[Record], path: &Path) -> bool {
+    let described = known.iter().filter_map(|record| Some([Some(&record.path), record.csi.as_ref()?.staging.as_ref()]));
+    described.flatten().flatten().any(|described| path.starts_with(paths::rebased(described, root)))
+}
+
+/// `root` must be free of symlinks.
+fn orphans(root: &Path, known: &[Record], mounts: &[Mount]) -> Vec<PathBuf> {
+    let plugin = root.join(paths::CSI_PLUGIN);
+    let points = mounts.iter().map(|mount| &mount.point);
+    points
+        .filter(|point| point.starts_with(&plugin) && **point != plugin && !is_described(root, known, point))
+        .cloned()
+        .collect()
+}
+
+/// A CSI mount of the pod, or a directory with a driver's files, that no `known` record describes.
 ///
 /// Other kinds of volumes need no record for their teardown.
 fn unaccounted(root: &Path, uid: &str, known: &[Record], mounts: &[Mount]) -> io::Result<Option<PathBuf>> {
     let root = root.canonicalize()?;
-    let described = known.iter().filter_map(|record| Some([Some(&record.path), record.csi.as_ref()?.staging.as_ref()]));
-    let described: Vec<PathBuf> = described.flatten().flatten().map(|path| paths::rebased(path, &root)).collect();
-    let is_unknown = |path: &Path| !described.iter().any(|described| path.starts_with(described));
+    let is_unknown = |path: &Path| !is_described(&root, known, path);
 
     // Mounts come first, so that the listing below enters no dead file system.
     let targets = root.join("pods").join(uid).join("volumes").join(paths::CSI);
-    let staged = root.join(paths::CSI_PLUGIN);
-    let is_csi = |path: &Path| path.starts_with(&targets) || path.starts_with(&staged);
+    let is_block_target = |path: &Path| path.starts_with(root.join(paths::CSI_PLUGIN)) && path.ends_with(uid);
+    let is_csi = |path: &Path| path.starts_with(&targets) || is_block_target(path);
     if let Some(mount) = mounts.iter().find(|mount| is_csi(&mount.point) && is_unknown(&mount.point)) {
         return Ok(Some(mount.point.clone()));
     }

@@ -63,7 +63,7 @@ pub(crate) enum PersistentError {
     #[error("it is no longer mounted; the node mounts it again")]
     MountLost,
     #[error(
-        "{damage}; {remains} may belong to that volume, so the pod's directory stays: drain and reboot the node if that \
+        "{damage}; {remains} may belong to that volume, so the pod's directory stays: unmount that path if it \
          is a mount, or else move its files away"
     )]
     Unaccounted { damage: Damage, remains: PathBuf },

@@ -110,11 +110,11 @@ impl Persistent {
         blocking(move || directories::delete(&root, &name)).await
     }
 
-    /// `listed` is the Node's current list. A damaged record may stand for any of its entries.
+    /// `listed` is the Node's current list.
     fn in_use(&self, listed: &Value) -> BTreeSet<String> {
         let damaged = self.damaged.lock();
         let listed = items(listed, "").iter().map(|id| text(id, "").to_owned());
-        let held = listed.filter(|id| !damaged.records.is_empty() && !damaged.unstaged.contains(id));
+        let held = listed.filter(|id| damaged.holds(id));
 
         let records = self.records.lock();
         let attached = records.values().filter(|record| record.csi.as_ref().is_some_and(|csi| csi.is_attached));
@@ -124,7 +124,7 @@ impl Persistent {
     /// Writes are serialised, so that an older list never overwrites a newer one.
     pub(super) async fn report_in_use(&self) -> Result<(), PersistentError> {
         let _alone = self.locks.lock("status/volumesInUse").await;
-        let node = if self.damage().is_empty() {
+        let node = if self.damaged.lock().is_empty() {
             Value::Null
         } else {
             self.api.request(&Request::get(&self.node_path())).await?

@@ -49,6 +49,15 @@ pub(super) fn is_staging_directory(source: &Path) -> bool {
     source.ends_with(STAGING) && source.ancestors().nth(3).is_some_and(|own| own.ends_with("kubernetes.io/csi"))
 }
 
+/// Whether a mount below [`CSI_PLUGIN`] may be the volume `id`. The paths of block volumes do not show their handles.
+pub(super) fn may_belong_to(mount: &Path, id: &str) -> bool {
+    let Some((root, _)) = split(mount) else { return false };
+    let volume = id.strip_prefix("kubernetes.io/csi/").and_then(|name| name.split_once('^'));
+
+    mount.starts_with(devices(root))
+        || volume.is_some_and(|(driver, handle)| mount.starts_with(csi_staging(root, driver, handle)))
+}
+
 /// Splits a CSI target or staging path into the node's directory and the rest.
 fn split(path: &Path) -> Option<(&Path, &Path)> {
     let root = path.ancestors().find_map(|own| {
@@ -76,6 +85,10 @@ pub(super) fn write_data(directory: &Path, data: &Value) -> Result<(), Persisten
     durable::create_dir_all(directory, Access::Default)
         .and_then(|()| durable::write(&path, format!("{data}\n").as_bytes(), Access::Default))
         .map_err(|error| PersistentError::io(&path, error))
+}
+
+pub(super) fn read_data(directory: &Path) -> Option<Value> {
+    serde_json::from_slice(&std::fs::read(directory.join(DATA_FILE)).ok()?).ok()
 }
 
 /// Links a block volume into the pod's directory.

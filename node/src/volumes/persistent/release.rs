@@ -62,6 +62,7 @@ impl Persistent {
     /// Gives back every volume of the pod, each on its own.
     pub(in crate::volumes) async fn tear_down(self: &Arc<Self>, uid: &str) -> Result<(), Failure> {
         self.names.lock().retain(|(pod, _), _| pod != uid);
+        self.reconstruct(uid).await;
         let undone = self.keys_of(uid).into_iter().map(|key| async move {
             self.tear_down_one(&key).await.map_err(|cause| Failure::Unmount { volume: key.1, cause })
         });
@@ -151,7 +152,7 @@ impl Persistent {
                 self.unstage(publication).await?;
 
                 let mut damaged = self.damaged.lock();
-                if publication.is_attached && !damaged.records.is_empty() {
+                if publication.is_attached && !damaged.is_empty() {
                     damaged.unstaged.insert(id.clone());
                 }
             }

@@ -142,6 +142,46 @@ async fn a_rebuilt_record_keeps_the_directory_that_the_driver_was_given() {
     }
 }
 
+#[tokio::test]
+async fn a_teardown_reconstructs_csi_records_once() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let data = |handle, mode| json!({"driverName": "d", "volumeHandle": handle, "volumeLifecycleMode": mode});
+    let targets = ["inline", "pv", "raw"].map(|name| paths::csi_target(root, "u", name, name == "raw"));
+    let stagings = [None, Some(paths::csi_staging(root, "d", "1")), Some(paths::block_staging(root, "raw"))];
+
+    put(&root.join(RECORD), "");
+    paths::write_data(targets[0].parent().unwrap(), &data("0", "Ephemeral")).unwrap();
+    paths::write_data(targets[1].parent().unwrap(), &data("1", "Persistent")).unwrap();
+    paths::write_data(&paths::block_data(root, "raw"), &data("2", "Persistent")).unwrap();
+    paths::link_device(&root.join("pods/u"), paths::CSI, "raw", &targets[2]).unwrap();
+    stagings.iter().flatten().try_for_each(fs::create_dir_all).unwrap();
+
+    let agent = Agent::start(root).await;
+    agent.persistent.reconstruct("u").await;
+    assert_eq!(agent.reported_in_use().await, json!(["held", "kubernetes.io/csi/d^1", "kubernetes.io/csi/d^2"]));
+    let records = std::mem::take(&mut *agent.persistent.records.lock());
+    let found: (Vec<_>, Vec<_>) =
+        records.into_values().map(|record| (record.path, record.csi.unwrap().staging)).unzip();
+    assert_eq!(found, (targets.to_vec(), stagings.to_vec()));
+
+    agent.persistent.reconstruct("u").await;
+    assert!(agent.persistent.records.lock().is_empty());
+}
+
+#[test]
+fn an_orphan_holds_its_disk_without_any_record() {
+    let root = Path::new("/node");
+    let held = |mount| {
+        let unstaged = ["kubernetes.io/csi/d^c".to_owned()].into();
+        let damaged = Damaged { orphans: vec![mount], unstaged, ..Damaged::default() };
+        ["a", "b", "c"].map(|handle| damaged.holds(&format!("kubernetes.io/csi/d^{handle}")))
+    };
+
+    assert_eq!(held(paths::csi_staging(root, "d", "a")), [true, false, false]);
+    assert_eq!(held(paths::block_staging(root, "raw")), [true, true, false]);
+}
+
 #[test]
 fn the_mount_table_shows_what_a_damaged_record_may_describe() {
     let root = tempfile::tempdir().unwrap();
@@ -153,12 +193,14 @@ fn the_mount_table_shows_what_a_damaged_record_may_describe() {
 
     let csi = Some(Publication { staging: Some(staging.clone()), ..Publication::default() });
     let known = [Record { path: paths::csi_target(root, "v", "pv", false), csi, ..Record::default() }];
-    assert_eq!(unaccounted(root, "gone", &[], &mounts).unwrap(), Some(staging.clone()));
+    assert_eq!([orphans(root, &[], &mounts), orphans(root, &known, &mounts)], [vec![staging.clone()], vec![]]);
+    assert_eq!(unaccounted(root, "local", &[], &mounts).unwrap(), None, "an orphan holds no pod");
     assert_eq!(unaccounted(root, "gone", &known, &mounts).unwrap(), None);
     assert_eq!(unaccounted(root, "u", &known, &mounts).unwrap(), Some(target));
     assert_eq!(["u", "gone"].map(|uid| is_published(root, uid, &staging, &mounts)), [true, false]);
 
     let mounts = mountinfo::parse(line(&paths::csi_target(root, "u", "raw", true)).as_bytes());
+    assert_eq!(["u", "local"].map(|uid| unaccounted(root, uid, &[], &mounts).unwrap().is_some()), [true, false]);
     assert_eq!(
         ["raw", "pv"].map(|name| is_published(root, "u", &paths::block_staging(root, name), &mounts)),
         [true, false]
