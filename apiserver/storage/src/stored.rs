@@ -108,6 +108,7 @@ fn write_body(out: &mut Vec<u8>, root: &Map<String, Value>, metadata: &Map<Strin
 }
 
 /// Every stored object has a uid, which sorts after resourceVersion: the splice point is always before some key.
+/// A ComponentStatus has none, but is never stored, and so has no revision to splice in.
 fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
     let mut splice = None;
     let mut separator = b'{';
@@ -121,7 +122,6 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
         out.push(b':');
         write_value(out, value);
     }
-    debug_assert!(splice.is_some(), "a stored object has a uid");
     out.push(b'}');
     splice.unwrap_or(out.len())
 }
@@ -256,6 +256,7 @@ impl<B: Deref<Target = [u8]>> Version<B> {
         let cut = without.managed_fields.then(|| members::find(before, "managedFields")).flatten().unwrap_or_default();
         out.extend_from_slice(&before[..cut.start]);
         out.extend_from_slice(&before[cut.end..]);
+        debug_assert!(self.revision == Revision(0) || !behind.is_empty(), "a stored object has a uid");
         push_version(out, self.revision);
         out.extend_from_slice(behind);
     }
