@@ -136,14 +136,19 @@ pub async fn delete_link(handle: &rtnetlink::Handle, name: &str) -> Result<bool,
     }
 }
 
-pub async fn delete_links_with_prefix(handle: &rtnetlink::Handle, prefix: &str) -> Result<(), NetlinkError> {
+pub(crate) async fn links_with_prefix(handle: &rtnetlink::Handle, prefix: &str) -> Result<Vec<String>, NetlinkError> {
     let links: Vec<_> = handle.link().get().execute().try_collect().await.doing("list the interfaces")?;
-    for attribute in links.iter().flat_map(|link| &link.attributes) {
-        if let LinkAttribute::IfName(name) = attribute
-            && name.starts_with(prefix)
-        {
-            delete_link(handle, name).await?;
-        }
+    let names = links.into_iter().flat_map(|link| link.attributes).filter_map(|attribute| match attribute {
+        LinkAttribute::IfName(name) if name.starts_with(prefix) => Some(name),
+        _ => None,
+    });
+
+    Ok(names.collect())
+}
+
+pub async fn delete_links_with_prefix(handle: &rtnetlink::Handle, prefix: &str) -> Result<(), NetlinkError> {
+    for name in links_with_prefix(handle, prefix).await? {
+        delete_link(handle, &name).await?;
     }
     Ok(())
 }

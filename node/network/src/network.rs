@@ -31,7 +31,7 @@ pub use self::settings::{CniConfig, Settings, Without};
 use crate::catalog::SharedCatalog;
 use crate::dns::standby::{self, Standby};
 use crate::dns::{self, DnsError};
-use crate::events::Recorder;
+use crate::events::{Level, Recorder, node_reference};
 use crate::netlink::{NetlinkError, delete_link, index_of, interface_with, set_up};
 use crate::policy::ruleset::Attribution;
 use crate::proxy::family::Family;
@@ -126,13 +126,14 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     let directory = config.state_dir.clone();
     let has_ipv4 = !config.ipv6_only;
     let ipam = blocking(move || open_ipam(&directory, config.pod_cidr, has_ipv4)).await?;
+    let events = Recorder::start(&config.node, client.clone(), env, scope);
+    let ipam = review_damaged(ipam, &config.node, &netlink, &events).await?;
     let policy = (!config.without.policy).then(|| policy_config(&config, &ipam));
     let ipam = Arc::new(Mutex::new(ipam));
     let catalog = SharedCatalog::default();
 
     // A socket runs one dump at a time, so each task has its own.
     let setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), crate::netlink::open(scope)?);
-    let events = Recorder::start(&config.node, client.clone(), env, scope);
     remove_left_out(&config, &netlink, env).await?;
     let policy = policy.map(|policy| Enforcer::start(policy, client.clone(), events.clone(), env, scope));
     let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
@@ -318,6 +319,31 @@ fn open_ipam(directory: &Path, range: Option<Ipv4Net>, has_ipv4: bool) -> Result
     }
     if let Some(range) = range {
         ipam.set_range(range);
+    }
+    Ok(ipam)
+}
+
+/// Frees the addresses of damaged allocation files that no pod can have, and reports the others.
+async fn review_damaged(
+    mut ipam: Ipam,
+    node: &str,
+    netlink: &rtnetlink::Handle,
+    events: &Recorder,
+) -> Result<Ipam, StartError> {
+    if ipam.damaged().is_empty() {
+        return Ok(ipam);
+    }
+
+    let interfaces = crate::netlink::links_with_prefix(netlink, link::HOST_PREFIX).await?;
+    let ipam = blocking(move || ipam.free_damaged(&interfaces).map(|()| ipam)).await?;
+
+    for address in ipam.damaged() {
+        let message = format!(
+            "cannot read the record of the pod address {address}; a pod that has it runs without its NetworkPolicies \
+             and host ports; delete that pod"
+        );
+        tracing::warn!("{message}");
+        events.record(node_reference(node), Level::Warning, "UnreadableAddressRecord", message);
     }
     Ok(ipam)
 }

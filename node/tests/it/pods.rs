@@ -170,3 +170,25 @@ fn a_machine_that_stops_being_a_node_keeps_nothing() {
         assert!(!n1.namespace.ip(&["addr", "show", "lo"]).contains("10.96.0.10"));
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+#[expect(deprecated, reason = "only the released calls reach this part alone")]
+fn a_damaged_record_keeps_its_address_for_as_long_as_the_pod_runs() {
+    let room = Room::new();
+    let mut n1 = room.node(1);
+    let server = n1.pod("server");
+    server.serve(8080);
+    let record = n1.config().state_dir.join("addresses").join(server.address.to_string());
+
+    std::fs::write(&record, "").unwrap();
+    n1.restart(&room.api);
+    n1.loaded();
+    let client = n1.pod("client");
+    assert_ne!(client.address, server.address);
+    assert_eq!(answer(&client.namespace, server.address, 8080).0, "server");
+
+    server.namespace.ip(&["link", "del", "eth0"]);
+    n1.restart(&room.api);
+    assert!(!record.exists());
+}

@@ -3,8 +3,8 @@
 //! On a dual-stack node, a pod has the same position in the IPv6 range as in the IPv4 range. On an IPv6-only node,
 //! the IPv4 range is `POSITIONS`, whose addresses only name the allocations.
 //!
-//! A damaged file may describe a running pod, so it stays and its address is not given out. The files are synced so that a
-//! power failure damages none. Removals are not: a file that comes back has lost its network namespace, and is freed again.
+//! The files are not synced: they must outlive the agent, not the machine, since no pod outlives the machine either.
+//! A damaged file reserves its address while it may describe a running pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -112,11 +112,7 @@ impl Ipam {
             let Stored { allocation, ipv6 } = match read(&path) {
                 Ok(stored) => stored,
                 Err(IpamError::Format { path, source }) => {
-                    tracing::warn!(
-                        path = %path.display(), %source,
-                        "an allocation file is damaged, so its address stays reserved, without NetworkPolicies or host \
-                         ports; delete any pod that has the address, remove the file and restart the agent"
-                    );
+                    tracing::warn!(path = %path.display(), %source, "an allocation file is damaged");
                     ipam.damaged.insert(address);
                     continue;
                 }
@@ -130,6 +126,21 @@ impl Ipam {
             }
         }
         Ok(ipam)
+    }
+
+    pub(super) fn damaged(&self) -> &BTreeSet<Ipv4Addr> {
+        &self.damaged
+    }
+
+    /// Frees the addresses of damaged files if the readable ones account for all pod interfaces, as after a reboot.
+    pub(super) fn free_damaged(&mut self, pod_interfaces: &[String]) -> Result<(), IpamError> {
+        let known: BTreeSet<String> =
+            self.allocations().map(|found| super::link::host_name(&found.sandbox, &found.interface)).collect();
+        if !pod_interfaces.iter().all(|name| known.contains(name)) {
+            return Ok(());
+        }
+
+        std::mem::take(&mut self.damaged).into_iter().try_for_each(|address| remove(&self.path(address)))
     }
 
     pub fn set_range(&mut self, range: Ipv4Net) {
@@ -270,7 +281,7 @@ fn read(path: &Path) -> Result<Stored, IpamError> {
 
 fn write(path: &Path, stored: &Stored) -> Result<(), IpamError> {
     let bytes = serde_json::to_vec(stored).map_err(|source| IpamError::Format { path: path.to_owned(), source })?;
-    durable::write(path, &bytes, Access::Default).map_err(|source| file_error(path, "written", source))
+    durable::write_unsynced(path, &bytes, Access::Default).map_err(|source| file_error(path, "written", source))
 }
 
 fn remove(path: &Path) -> Result<(), IpamError> {
@@ -362,19 +373,22 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_reserves_its_address_until_it_is_removed() {
+    fn a_damaged_file_reserves_its_address_while_a_pod_may_have_it() {
         let dir = tempfile::tempdir().unwrap();
         ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", dir.path())).unwrap();
         std::fs::write(dir.path().join("10.244.1.3"), "").unwrap();
         std::fs::write(dir.path().join("10.244.1.4"), "{\"address\":").unwrap();
 
         let mut ipam = ranged(dir.path(), "10.244.1.0/24");
+        let interfaces = ["a", "unknown"].map(|sandbox| crate::network::link::host_name(sandbox, "eth0"));
+        ipam.free_damaged(&interfaces).unwrap();
         assert_eq!(ipam.allocations().count(), 1);
         assert_eq!(ipam.allocate(ask("b", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 5));
 
-        std::fs::remove_file(dir.path().join("10.244.1.4")).unwrap();
         let mut ipam = ranged(dir.path(), "10.244.1.0/24");
-        assert_eq!(ipam.allocate(ask("c", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 4));
+        ipam.free_damaged(&interfaces[..1]).unwrap();
+        assert!(!dir.path().join("10.244.1.3").exists() && !dir.path().join("10.244.1.4").exists());
+        assert_eq!(ipam.allocate(ask("c", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 3));
     }
 
     #[test]
