@@ -77,9 +77,9 @@ impl Footprint {
 
     pub(crate) async fn remove_cni_files(root: &Path) {
         let footprint = Self::load(root).await.unwrap_or_else(|error| {
-tracing::warn!(%error, "cannot read {FOOTPRINT_FILE}, so the CNI files stay; start and stop the node again");
-None
-});
+            tracing::warn!(%error, "cannot read {FOOTPRINT_FILE}, so the CNI files stay; start and stop the node");
+            None
+        });
         for file in footprint.iter().flat_map(Self::cni_files) {
             if let Err(error) = tokio::fs::remove_file(&file).await {
                 tracing::warn!(%error, file = %file.display(), "a CNI file stays");

@@ -1,7 +1,6 @@
 //! `quorate recover` and `--force-new-cluster`: a new cluster from the directory of a member that has lost its quorum.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -138,7 +137,7 @@ fn replace(survivor: &Survivor, store: &Path, address: &str, sealing: &Sealing, 
     renameat2(AT_FDCWD, store, AT_FDCWD, &kept, RenameFlags::RENAME_EXCHANGE).with_context(|| {
         format!("cannot swap {} with the recovered {}; swap them by hand", store.display(), kept.display())
     })?;
-    File::open(store.parent().unwrap_or(store))?.sync_all()?;
+    quorate_env::durable::sync(store.parent().unwrap_or(store))?;
     Ok(format!(
         "member {} is a new cluster with all up to revision {}, and goes on at revision {}; its old store is kept as {}",
         wanted.name,

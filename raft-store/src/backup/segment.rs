@@ -251,7 +251,7 @@ impl Writer {
         let file = File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(&path);
         let mut writer = Self { file: file.map_err(BackupError::io(&path))?, path, bytes: 0 };
         writer.put(&start(header))?;
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(BackupError::io(folder))?;
+        quorate_env::durable::sync(folder).map_err(BackupError::io(folder))?;
         Ok(writer)
     }
 

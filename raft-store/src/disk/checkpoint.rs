@@ -96,6 +96,6 @@ impl Checkpoint {
             let file = std::fs::File::open(directory.path.join(name));
             file.and_then(|file| file.sync_all()).map_err(io_error)?;
         }
-        std::fs::File::open(&directory.path).and_then(|directory| directory.sync_all()).map_err(io_error)
+        quorate_env::durable::sync(&directory.path).map_err(io_error)
     }
 }
