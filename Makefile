@@ -72,10 +72,14 @@ image: setup-dist build ## Pack quorate as a container image, for the federation
 tools: setup ## Build all programs optimised, those of benchmarks and long tests too
 	$(call cargo,build) --release --workspace --bins --examples
 
-programs: setup ## Build all programs quickly, for the tests
+programs: setup rocksdb ## Build all programs quickly, for the tests
 	$(call cargo,build) --bins
 
-demo-programs: setup-demo
+# The build would do this too, but cargo hides its messages.
+rocksdb:
+	@.cargo/prebuilt-rocksdb >/dev/null
+
+demo-programs: setup-demo rocksdb
 	$(call cargo,build) --bin quorate --bin quorate-demo
 
 # `make verify` runs every tier on the optimised programs.
@@ -164,7 +168,8 @@ scenarios-short: root programs ## Two ready scenarios pass, one that is too stri
 
 ##@ Slow tiers
 
-cluster-tests-long: root programs ## The same scenarios with their long forms
+cluster-tests-long: root programs ## The same scenarios with their long forms, and on simulated nodes
+	$(TEST) --test cluster
 	$(TEST) --test cluster -- --include-ignored --long
 	$(ZONE_LOSS) --long
 

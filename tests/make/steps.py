@@ -63,7 +63,7 @@ class Plan:
     shared: list[Step] = field(default_factory=list)
     #: At idle priority from the start.
     linters: list[Step] = field(default_factory=list)
-    #: Last: they take every core, and at idle priority a seed would miss its limit in real time.
+    #: Beside the shared steps, at low priority. At idle priority a seed would miss its limit in real time.
     simulations: list[Step] = field(default_factory=list)
 
 
@@ -130,9 +130,11 @@ class Runner:
             self.run(step, idle)
 
     def execute(self, plan: Plan, side_by_side: int) -> None:
-        with ThreadPoolExecutor(1) as background:
+        with ThreadPoolExecutor(2) as background:
             linters = background.submit(self.run_each, plan.linters, idle=True)
             self.run_each([*plan.unit, *plan.apart])
+            niced = [replace(step, command=["nice", "-n", "7", *step.command]) for step in plan.simulations]
+            simulations = background.submit(self.run_each, niced)
             with ThreadPoolExecutor(side_by_side) as lanes:
                 list(lanes.map(self.run, plan.shared))
             # Otherwise any other load on the machine could hold up the rest for ever.
@@ -140,7 +142,7 @@ class Runner:
                 self._idle_is_over = True
                 for process in list(self._running):
                     raise_priority(process.pid)
-            self.run_each(plan.simulations)
+        simulations.result()
         linters.result()
 
 

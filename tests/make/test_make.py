@@ -98,12 +98,13 @@ class Steps(unittest.TestCase):
         plan = Plan(unit=[self.step("unit", "exit 7")], apart=[self.step("apart", "touch apart")], shared=shared)
         self.assertEqual(self.execute(plan), {"unit": 7, "apart": 0, "a": 0, "b": 0})
 
-    def test_linters_run_beside_the_tests_and_simulations_after_them(self) -> None:
+    def test_linters_run_beside_the_tests_and_simulations_beside_the_shared_ones(self) -> None:
         linter = self.step("linter", "chrt -p $$ | grep -q SCHED_IDLE && touch linted")
-        waits = self.step("waits", "until test -e linted; do sleep 0.01; done; touch shared")
-        simulation = self.step("simulation", "test -e shared")
-        results = self.execute(Plan(shared=[waits], linters=[linter], simulations=[simulation]))
-        self.assertEqual(results, {"waits": 0, "linter": 0, "simulation": 0})
+        waits = self.step("waits", "until test -e linted && test -e simulated; do sleep 0.01; done")
+        simulation = self.step("simulation", "touch simulated && test -e apart")
+        apart = self.step("apart", "touch apart")
+        results = self.execute(Plan(apart=[apart], shared=[waits], linters=[linter], simulations=[simulation]))
+        self.assertEqual(results, {"apart": 0, "waits": 0, "linter": 0, "simulation": 0})
 
     def test_make_test_runs_every_compiled_program(self) -> None:
         names = [f"tests {name}" for name in (*steps.HARNESSES, "demo", "architecture")] + ["node it", "node cluster"]

@@ -176,6 +176,8 @@ fn every_dependency_is_used() {
 fn resolved(arguments: &[&str]) -> BTreeSet<String> {
     let mut cargo = std::process::Command::new("cargo");
     cargo.args(["tree", "--offline", "--color=never", "--prefix=none", "--format={p}:{f}"]).args(arguments);
+    // Without a target, the tree hides the features that only build scripts see.
+    cargo.arg("--target=host-tuple");
     let output = cargo.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
