@@ -147,6 +147,8 @@ impl Persistent {
         let is_taken =
             |name: &String| records.iter().any(|((uid, _), other)| uid == at.uid && other.directory == *name);
         record.directory = existing.filter(|name| !is_taken(name)).unwrap_or_default();
+        // A mount at this path shows that the volume is in use, so `fsGroup` is not applied again.
+        record.path = paths::csi_target(&self.root, at.uid, &record.directory, record.is_block);
     }
 
     /// Fails while something remains that the record may have described.
