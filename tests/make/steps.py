@@ -178,8 +178,9 @@ def plan_of(goal: str, compiled: dict[str, Step], words: list[str], root: bool =
     if goal == "test":
         plan.unit = [step for name, step in compiled.items() if name.removeprefix("tests ") not in (*HARNESSES, "demo")]
         plan.apart += [make("chaos-short"), make("scenarios-short")]
-        plan.shared += [make("zone-loss")]
-        plan.linters = [make("clippy"), make("lint-scripts")]
+        # At idle priority, the downloads of lint-scripts would time out.
+        plan.shared += [make("zone-loss"), make("lint-scripts")]
+        plan.linters = [make("clippy")]
         plan.simulations = [make("simulation"), make("simulation-control-plane")]
     if not root:
         plan.apart = [step for step in plan.apart if step.name not in NEED_ROOT]

@@ -114,7 +114,8 @@ class Steps(unittest.TestCase):
     def test_without_root_what_is_left_out_is_named(self) -> None:
         compiled = {f"tests {name}": Step(name, [name]) for name in (*steps.HARNESSES, "demo")}
         plan = steps.plan_of("test", compiled, [], root=False)
-        self.assertEqual({step.command[0] for step in plan.apart + plan.shared}, {*steps.HARNESSES, "demo"})
+        names = {step.name.split()[0] for step in plan.apart + plan.shared}
+        self.assertEqual(names, {*steps.HARNESSES, "demo", "lint-scripts"})
 
         runner = steps.Runner()
         runner.run(self.step("some", "seq -f 'test %g ... ignored, needs root' 2; echo test ignored ... ok"))
