@@ -38,6 +38,7 @@ fn mounted_below(directory: &Path) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_directory_that_is_exchanged_for_a_link_leads_nowhere() {
     let (home, scope) = (tempfile::tempdir().unwrap(), Scope::root("test"));
     let volumes = volumes(home.path(), &scope);
