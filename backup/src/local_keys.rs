@@ -55,7 +55,8 @@ impl LocalKeys {
         let clear = secrets.concat();
         let content = sealer.map(|sealer| keys::seal(&**sealer, &name, &clear, &self.random)).transpose()?;
         write_whole(&path, content.as_deref().unwrap_or(&clear))?;
-        // A crash may have left clear keys there.
+        // A crash of this version, or of 0.2.0, may have left clear keys there.
+        files.push(quorate_env::durable::temporary_path(CLEAR.as_ref()).display().to_string());
         files.push(format!("{CLEAR}.part"));
         for former in files.iter().filter(|file| **file != name) {
             directory::remove(&self.root.join(former))?;

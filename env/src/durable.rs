@@ -1,4 +1,4 @@
-//! Atomic, durable file replacement: write `NAME.part`, sync it, rename it to `NAME`, sync the directory.
+//! Atomic, durable file replacement: write `NAME.quorate-part`, sync it, rename it to `NAME`, sync the directory.
 //!
 //! The temporary name is fixed. So crashes leave at most one leftover for each file, which the next [`write`] or
 //! [`remove`] deletes, and a simulation draws no random number. Readers of a directory select by extension, as
@@ -13,6 +13,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::libc;
+
+/// Attempts to create the temporary file. Each failed one means that a concurrent writer came first.
+const MAX_ATTEMPTS: usize = 10_000;
 
 /// Who may read a new file or directory. The umask can only narrow it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +97,8 @@ pub fn sync(path: &Path) -> io::Result<()> {
 /// Where [`write`] prepares the content of `path`.
 pub fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(".part");
+    // Some files are written into a user's directory, where a plain `.part` may be another program's.
+    name.push(".quorate-part");
     name.into()
 }
 
@@ -116,7 +120,7 @@ impl Temporary {
     /// Never reuses a leftover, which may have a wider mode or be a link.
     fn create(target: &Path, access: Access) -> io::Result<Self> {
         let path = temporary_path(target);
-        loop {
+        for _ in 0..MAX_ATTEMPTS {
             match File::options().write(true).create_new(true).mode(access.file_mode()).open(&path) {
                 Ok(file) => {
                     // Until it is locked, another writer can take it for a leftover.
@@ -129,6 +133,9 @@ impl Temporary {
                 Err(error) => return Err(error),
             }
         }
+
+        let cause = format!("another process keeps creating {}; stop it and try again", path.display());
+        Err(io::Error::new(ErrorKind::ResourceBusy, cause))
     }
 
     fn lock(file: File, path: &Path) -> io::Result<Self> {
@@ -187,6 +194,16 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().mode() & 0o777
+    }
+
+    #[test]
+    fn a_partial_download_of_the_same_name_is_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let download = root.path().join("config.part");
+        fs::write(&download, "the user's").unwrap();
+
+        write(&root.path().join("config"), b"new", Access::Private).unwrap();
+        assert_eq!(fs::read(download).unwrap(), b"the user's");
     }
 
     #[test]
