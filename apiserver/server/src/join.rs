@@ -1,6 +1,7 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
-pub(crate) mod member;
+pub(crate) mod invitation;
+mod member;
 pub(crate) mod probes;
 mod proof;
 mod reserved;

@@ -4,7 +4,6 @@ use http::{Response, StatusCode};
 use quorate_api::status::{Reason, Status};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::attributes::Attributes;
-use quorate_apiserver_storage::Storage;
 use quorate_raft_store::{MemberError, MemberId, Role, Store};
 use serde::Deserialize;
 
@@ -21,7 +20,8 @@ enum Change {
         #[serde(default)]
         learner: bool,
     },
-    /// Lets one machine join as a member, if it shows what has this SHA-256 digest.
+    /// Lets one machine join as a member, if it shows what has this SHA-256 digest. `?tokenUid=` names the Secret of its
+    /// bootstrap token: release 0.2 ignores that parameter, but would refuse a new field.
     Invite {
         digest: String,
     },
@@ -56,16 +56,19 @@ pub(crate) async fn change(call: &mut Call) -> Result<Response<Body>, Status> {
         .map_err(|error| Status::bad_request(format!("the body must hold an action on a member: {error}")))?;
     let store = call.server.storage().store();
     tracing::info!(?change, by = call.identity.user, "the members are to change");
-    apply(call.server.storage(), change).await?;
+    apply(call, change).await?;
     Ok(respond::json(StatusCode::OK, &join::status_answer(&store.status())))
 }
 
-async fn apply(storage: &Storage, change: Change) -> Result<(), Status> {
+async fn apply(call: &Call, change: Change) -> Result<(), Status> {
+    let storage = call.server.storage();
     let store = storage.store();
     let id = |name: &str| find(store, name);
     let changed = match &change {
         Change::Add { name, address, learner } => store.add_member(name, address, *learner).await.map(drop),
-        Change::Invite { digest } => return join::member::invite(storage, digest).await,
+        Change::Invite { digest } => {
+            return join::invitation::create(storage, digest, call.query.get("tokenUid")).await;
+        }
         Change::Promote { name } => store.promote_member(id(name)?).await,
         Change::Update { name, address } => store.move_member(id(name)?, address).await,
         Change::Remove { name, force } => store.remove_member(id(name)?, *force).await,

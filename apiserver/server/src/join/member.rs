@@ -1,23 +1,18 @@
 //! A machine becomes a member by an invitation, which only an administrator can issue and which works once.
 //!
 //! The answer holds the keys of the CAs, so the bootstrap token that authenticates the request is not enough: any client that
-//! may write Secrets in `kube-system` can make one. The store keeps only a digest of the invitation, outside the API.
+//! may write Secrets in `kube-system` can make one.
 
-use bytes::Bytes;
 use http::{Response, StatusCode};
-use quorate_api::status::{Reason, Status};
+use quorate_api::status::Status;
 use quorate_api::validate;
-use quorate_apiserver_auth::authenticate::bootstrap_token::{NAMESPACE, SECRET_PREFIX};
 use quorate_apiserver_outbound::body::Body;
-use quorate_apiserver_storage::{Home, Storage, key};
-use quorate_raft_store::{Compare, Op, Outcome, Seconds, Transaction};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::invitation::Claim;
 use crate::call::Call;
 use crate::{membership, respond};
-
-const LIFETIME: Seconds = Seconds(3600);
 
 /// What only the process around the API server knows of its member.
 pub struct MemberHooks {
@@ -49,43 +44,28 @@ impl std::fmt::Debug for MemberHooks {
     }
 }
 
-fn key_of(digest: &str) -> Bytes {
-    key::internal("invitations", digest)
-}
-
-pub(crate) async fn invite(storage: &Storage, digest: &str) -> Result<(), Status> {
-    let put = Op::Put { key: key_of(digest), value: Bytes::from_static(b"member"), ttl: Some(LIFETIME) };
-    storage.commit(Transaction { then: vec![put], ..Transaction::default() }).await.map(drop)
-}
-
 pub(super) async fn join(call: &Call, request: Request) -> Result<Response<Body>, Status> {
     let Request { member, peer_address, invitation } = request;
     let wrong = validate::name_is_dns_subdomain(&member, false);
     if !wrong.is_empty() {
         return Err(Status::bad_request(format!("{member:?} is not a member's name: {}", wrong.join(", "))));
     }
-    let (storage, digest) = (call.server.storage(), quorate_apiserver_pki::digest(invitation.as_bytes()));
-    let (compares, then) = (vec![Compare::Present { key: key_of(&digest) }], vec![Op::Delete { key: key_of(&digest) }]);
-    let used = storage.commit(Transaction { compares, then, ..Transaction::default() }).await?;
-    if !matches!(used, Outcome::Committed { .. }) {
-        let why = "the token is used up, has expired, or is a node's; create one with `quorate member token`";
-        return Err(Status::failure(Reason::Forbidden, why));
-    }
+
+    let storage = call.server.storage();
+    let claim = Claim::take(storage, &call.identity.user, &invitation, call.now()).await?;
     let setup = match add(call, &member, &peer_address).await {
         Ok(setup) => setup,
         Err(refusal) => {
-            invite(storage, &digest).await?;
+            claim.release(storage, call.now()).await?;
             return Err(refusal);
         }
     };
+
     tracing::info!(member, peer_address, by = call.identity.user, "member added by a token");
-    if let Some(id) = call.identity.user.strip_prefix("system:bootstrap:") {
-        let key = Home::new("", "secrets").object(NAMESPACE, &format!("{SECRET_PREFIX}{id}"));
-        let deleted = storage.commit(Transaction { then: vec![Op::Delete { key }], ..Transaction::default() }).await;
-        if let Err(error) = deleted {
-            tracing::warn!(%error, id, "the member's bootstrap token lets nodes join until it expires");
-        }
+    if let Err(error) = claim.delete_token(storage).await {
+        tracing::warn!(%error, user = call.identity.user, "the member's bootstrap token lets nodes join until it expires");
     }
+
     let members = super::status_answer(&storage.store().status())["members"].take();
     Ok(respond::json(StatusCode::OK, &json!({"members": members, "setup": setup})))
 }
