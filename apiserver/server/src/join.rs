@@ -200,6 +200,10 @@ pub(crate) fn status(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::GET {
         return Err(crate::verb::not_allowed());
     }
+    // Nodes need the members, not their flags, backup destinations or the names of users.
+    if call.identity.node_name().is_some() {
+        return Ok(respond::json(StatusCode::OK, &status_answer(&call.server.storage().store().status())));
+    }
     let mut answer = store_answer(call.server.storage().store());
     if let Some(hooks) = call.server.member_hooks() {
         (hooks.describe)(&mut answer);

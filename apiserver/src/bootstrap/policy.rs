@@ -82,6 +82,13 @@ const LOCAL: &[LocalRow] = &[
     },
     LocalRow {
         namespace: SYSTEM,
+        name: "quorate:dns-config-reader",
+        rules: &[named("get list watch", "core", "configmaps", "quorate-dns")],
+        binding: "quorate:dns-config-reader",
+        subjects: || vec![group(NODES)],
+    },
+    LocalRow {
+        namespace: SYSTEM,
         name: "system:controller:bootstrap-signer",
         rules: &[on("get list watch", "core", "secrets")],
         binding: "system:controller:bootstrap-signer",
