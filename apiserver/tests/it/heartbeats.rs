@@ -111,13 +111,28 @@ struct Stream(mpsc::Sender<String>, Body);
 impl Stream {
     /// For the Lease `n`, as its field manager. The error is the status code.
     async fn open(world: &World, node: &str, version: &str, first: String) -> Result<Self, u16> {
+        Self::open_lease(world, node, "n", version, first).await
+    }
+
+    /// The streams of the new Leases `n0`, `n1` and so on.
+    async fn open_many(world: &World, count: usize) -> Vec<Self> {
+        let mut streams = Vec::new();
+        for name in (0..count).map(|number| format!("n{number}")) {
+            let version = create(world, SHORT, &name).await["metadata"]["resourceVersion"].take();
+            streams.push(Self::open_lease(world, &name, &name, version.as_str().unwrap(), time(1)).await.unwrap());
+        }
+        streams
+    }
+
+    async fn open_lease(world: &World, node: &str, lease: &str, version: &str, first: String) -> Result<Self, u16> {
         let (times, mut queued) = mpsc::channel(1);
         times.send(first).await.unwrap();
         let frame = |time: String| Ok::<_, Infallible>(Frame::data(Bytes::from(time)));
         let body = StreamBody::new(futures::stream::poll_fn(move |context| {
             queued.poll_recv(context).map(|time| time.map(frame))
         }));
-        let request = http::Request::patch(format!("{SHORT}/n?resourceVersion={version}&fieldManager=kube-apiserver"));
+        let request =
+            http::Request::patch(format!("{SHORT}/{lease}?resourceVersion={version}&fieldManager=kube-apiserver"));
         let request = request.header("content-type", "application/vnd.quorate.renewals").body(body).unwrap();
         let response = world.server.in_process(Identity::node(node), None).oneshot(request).await.unwrap();
         if !response.status().is_success() {
@@ -231,4 +246,40 @@ async fn a_member_with_late_heartbeats_refuses_new_nodes_but_not_one_that_restar
     register("deleted").await.expect(201);
     clock.sleep(Duration::from_secs(20)).await;
     register("new").await.expect(201);
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_leases_cost_no_other_renewal_of_their_batch() {
+    let world = World::with_authority().await;
+    let mut streams = Stream::open_many(&world, 20).await;
+    for number in (0..20).step_by(2) {
+        world.merge(&format!("{SHORT}/n{number}"), &json!({"metadata": {"labels": {"a": "b"}}})).await.expect(200);
+    }
+
+    for stream in &mut streams {
+        assert!(stream.renew(time(2)).await.starts_with('~'));
+    }
+
+    for (number, stream) in streams.iter_mut().enumerate() {
+        if number % 2 == 0 {
+            assert_eq!(stream.frame().await, "-");
+        } else {
+            world.await_field(&format!("{SHORT}/n{number}"), "/spec/renewTime", |renewed| *renewed == time(2)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn queued_renewals_that_commit_late_count_towards_a_full_member() {
+    let world = World::with_authority().await;
+    let mut streams = Stream::open_many(&world, 110).await;
+
+    for stream in &mut streams {
+        assert!(stream.renew(time(2)).await.starts_with('~'));
+    }
+    tokio::time::advance(Duration::from_millis(1200)).await;
+    world.await_field(&format!("{SHORT}/n109"), "/spec/renewTime", |renewed| *renewed == time(2)).await;
+
+    let node = json!({"metadata": {"name": "new"}});
+    world.by(Identity::node("new"), Method::POST, "/api/v1/nodes", &node).await.expect(429);
 }

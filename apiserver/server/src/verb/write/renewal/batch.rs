@@ -13,7 +13,7 @@ use quorate_apiserver_storage::reflector::Source;
 use quorate_apiserver_storage::{Storage, Stored};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
-use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
+use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Revision, Transaction};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,7 @@ const BATCH_MAX: usize = 1000;
 const BATCHES_IN_FLIGHT: usize = 4;
 /// Further renewals take the full path.
 const QUEUED_MAX: usize = 16 * BATCH_MAX;
-/// Each attempt leaves out one Lease that has changed meanwhile.
+/// Each attempt leaves out the Leases that have changed meanwhile.
 const ATTEMPTS_MAX: usize = 4;
 /// A commit that takes longer raises the alarms of its renewals. A node doubts its member after as long without an answer.
 const ALARM_AFTER: Duration = Duration::from_millis(2500);
@@ -45,11 +45,18 @@ pub(super) type Alarm = Arc<CancellationToken>;
 /// The Lease's new revision, or `None` if nothing was written.
 pub(super) type Written = Result<Option<Revision>, Status>;
 
+/// A renewal that was answered before its commit.
+#[derive(Clone, Debug)]
+pub(super) struct Queued {
+    pub(super) alarm: Alarm,
+    pub(super) since: Instant,
+}
+
 #[derive(Debug)]
 pub(crate) struct Renewals {
     queue: mpsc::Sender<Renewal>,
     pub(super) memory: Memory,
-    pub(super) capacity: Capacity,
+    pub(super) capacity: Arc<Capacity>,
     pub(super) answers: Answers,
     /// See [`MANY_FOR_WINDOWS`].
     many_for: Arc<AtomicU32>,
@@ -63,25 +70,23 @@ struct Renewal {
     read: Revision,
     value: Bytes,
     answer: oneshot::Sender<Written>,
-    alarm: Option<Alarm>,
+    queued: Option<Queued>,
 }
 
 impl Renewal {
     fn answer(self, outcome: Written) {
-        if !matches!(outcome, Ok(Some(_))) {
-            self.raise_alarm();
+        if !matches!(outcome, Ok(Some(_)))
+            && let Some(queued) = &self.queued
+        {
+            queued.alarm.cancel();
         }
         // Its request may have ended.
         drop(self.answer.send(outcome));
     }
 
-    fn raise_alarm(&self) {
-        self.alarm.as_deref().into_iter().for_each(CancellationToken::cancel);
-    }
-
     /// One that was answered already must be written even if its stream is gone.
     fn is_abandoned(&self) -> bool {
-        self.alarm.is_none() && self.answer.is_closed()
+        self.queued.is_none() && self.answer.is_closed()
     }
 }
 
@@ -122,6 +127,8 @@ impl Renewals {
         let (storage, clock) = (source.storage.clone(), source.env.clock.clone());
         let (many_for, in_flight) = (Arc::default(), Arc::<AtomicUsize>::default());
         let (pace, committing) = (Pace::new(clock.now(), Arc::clone(&many_for)), Arc::clone(&in_flight));
+        let capacity = Arc::<Capacity>::default();
+        let tally = Arc::clone(&capacity);
         source.scope.spawn_until_cancelled("lease-renewals", async move {
             let clock = &clock;
             let batches = futures::stream::unfold((inbox, pace), |(mut inbox, mut pace)| async move {
@@ -135,13 +142,12 @@ impl Renewals {
             });
             let counted = |batch| async {
                 committing.fetch_add(1, Ordering::Relaxed);
-                commit(&storage, clock, batch, &committed).await;
+                commit_timed(&storage, clock, batch, &committed, &tally).await;
                 committing.fetch_sub(1, Ordering::Relaxed);
             };
             batches.for_each_concurrent(BATCHES_IN_FLIGHT, counted).await;
         });
-        let (memory, capacity, answers) = Default::default();
-        Self { queue, memory, capacity, answers, many_for, in_flight }
+        Self { queue, memory: Memory::default(), capacity, answers: Answers::default(), many_for, in_flight }
     }
 
     pub(super) fn are_many(&self) -> bool {
@@ -158,15 +164,59 @@ impl Renewals {
         &self,
         stored: &Stored,
         value: Bytes,
-        alarm: Option<Alarm>,
+        queued: Option<Queued>,
     ) -> Option<oneshot::Receiver<Written>> {
         let (answer, answered) = oneshot::channel();
-        self.queue.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer, alarm }).ok()?;
+        self.queue.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer, queued }).ok()?;
         Some(answered)
     }
 }
 
-async fn commit(storage: &Storage, clock: &Clock, mut batch: Vec<Renewal>, committed: &IntCounter) {
+/// No request waits for a queued renewal, so its alarm is raised and its latency counted here.
+async fn commit_timed(
+    storage: &Storage,
+    clock: &Clock,
+    batch: Vec<Renewal>,
+    committed: &IntCounter,
+    capacity: &Capacity,
+) {
+    let queued: Vec<Queued> = batch.iter().filter_map(|renewal| renewal.queued.clone()).collect();
+    let mut committing = std::pin::pin!(commit(storage, batch, committed));
+    let is_overdue = clock.timeout(ALARM_AFTER, &mut committing).await.is_err();
+
+    let now = clock.now();
+    for Queued { alarm, since } in queued {
+        capacity.note(now - since, now);
+        if is_overdue {
+            alarm.cancel();
+        }
+    }
+
+    if is_overdue {
+        committing.await;
+    }
+}
+
+/// A failed transaction names only its first stale Lease. This answers all others, and returns the rest.
+async fn without_stale(storage: &Storage, batch: Vec<Renewal>) -> Vec<Renewal> {
+    let store = storage.store();
+    if batch.is_empty() || store.confirm(Consistency::Linearizable).await.is_err() {
+        return batch;
+    }
+
+    let mut current = Vec::with_capacity(batch.len());
+    for renewal in batch {
+        let found = store.get(renewal.key.clone(), Consistency::Local).await;
+        if found.is_ok_and(|(lease, _)| lease.is_none_or(|lease| lease.mod_revision != renewal.read)) {
+            renewal.answer(Ok(None));
+        } else {
+            current.push(renewal);
+        }
+    }
+    current
+}
+
+async fn commit(storage: &Storage, mut batch: Vec<Renewal>, committed: &IntCounter) {
     // In this order, the searches of the store and of the caches each begin near the one before.
     batch.sort_by(|a, b| a.key.cmp(&b.key));
     let mut last = None;
@@ -175,7 +225,6 @@ async fn commit(storage: &Storage, clock: &Clock, mut batch: Vec<Renewal>, commi
     for left_out in batch.extract_if(.., is_left_out) {
         left_out.answer(Ok(None));
     }
-    let alarm_at = clock.now() + ALARM_AFTER;
     for _attempt in 0..ATTEMPTS_MAX {
         if batch.is_empty() {
             return;
@@ -184,16 +233,7 @@ async fn commit(storage: &Storage, clock: &Clock, mut batch: Vec<Renewal>, commi
         let puts = batch.iter().map(|own| Op::Put { key: own.key.clone(), value: own.value.clone(), ttl: None });
         let transaction =
             Transaction { compares: compares.collect(), then: puts.collect(), numbering: Numbering::PerObject };
-        let mut committing = std::pin::pin!(storage.commit(transaction));
-        let outcome = if let Ok(outcome) =
-            clock.timeout(alarm_at.saturating_duration_since(clock.now()), &mut committing).await
-        {
-            outcome
-        } else {
-            batch.iter().for_each(Renewal::raise_alarm);
-            committing.await
-        };
-        match outcome {
+        match storage.commit(transaction).await {
             Ok(Outcome::Committed { results, .. }) => {
                 committed.inc_by(batch.len() as u64);
                 for (renewal, result) in batch.into_iter().zip(results) {
@@ -202,7 +242,8 @@ async fn commit(storage: &Storage, clock: &Clock, mut batch: Vec<Renewal>, commi
                 return;
             }
             Ok(Outcome::CompareFailed { index, .. }) if index < batch.len() => {
-                batch.swap_remove(index).answer(Ok(None));
+                batch.remove(index).answer(Ok(None));
+                batch = without_stale(storage, batch).await;
             }
             Ok(Outcome::CompareFailed { .. } | Outcome::BoundViolated { .. }) => break,
             Err(status) => return batch.into_iter().for_each(|renewal| renewal.answer(Err(status.clone()))),

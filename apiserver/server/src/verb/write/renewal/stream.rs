@@ -36,7 +36,7 @@ use quorate_env::clock::Instant;
 use serde_json::json;
 use tokio::sync::oneshot;
 
-use super::batch::{Alarm, Written};
+use super::batch::{Alarm, Queued, Written};
 use super::{Asked, RENEW_TIME, is_canonical, is_node_lease, repeat};
 use crate::call::{Call, Lasting};
 use crate::chain::deleted_nodes::Revoked;
@@ -53,7 +53,7 @@ const TIME_BYTES: usize = 27;
 const LOST: Bytes = Bytes::from_static(b"-");
 /// All streams share an answer for this long.
 const ANSWER_LIFE: Duration = Duration::from_secs(1);
-/// The credentials are checked again after this at the latest, as those of a watch are.
+/// No longer than a node's watch, for which `chain/revalidate.rs` has the reason.
 const LIFE: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy)]
@@ -198,8 +198,8 @@ impl Renewer {
             self.stored = writer.commit_renewal(Some((self.stored.clone(), value))).await.ok()??;
             return Some(Answer::Committed);
         }
-        let written = renewals.submit(&self.stored, value.clone(), Some(Arc::clone(&self.alarm)))?;
-        renewals.capacity.note(Duration::ZERO, now);
+        let queued = Queued { alarm: Arc::clone(&self.alarm), since: now };
+        let written = renewals.submit(&self.stored, value.clone(), Some(queued))?;
         self.queued = Some((value, written));
         Some(Answer::Queued)
     }
