@@ -88,6 +88,16 @@ impl Identity {
         self.user == NODE_PREFIX && self.in_group(NODES)
     }
 
+    /// Whose share of a pool this user's requests count for. A namespace's editor can create any number of service accounts,
+    /// so they share one, except for the controllers in `kube-system`.
+    #[doc(hidden)]
+    pub fn tenant(&self) -> &str {
+        match self.service_account_name() {
+            Some(("kube-system", _)) | None => &self.user,
+            Some((namespace, _)) => &self.user[..SERVICE_ACCOUNT_PREFIX.len() + namespace.len()],
+        }
+    }
+
     /// Namespace and name, where this is a service account.
     pub fn service_account_name(&self) -> Option<(&str, &str)> {
         self.user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')

@@ -3,6 +3,7 @@
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
+use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -10,6 +11,8 @@ const MAX_BYTES: usize = 256 << 10;
 /// At once: the worst expression takes 200 MB to compile. Custom objects do not wait for these turns.
 const MAX_COMPILATIONS: usize = 2;
 pub(super) static COMPILATIONS: Semaphore = Semaphore::const_new(MAX_COMPILATIONS);
+/// Tenants write expressions too, in their ResourceClaims.
+pub(super) static NAMESPACE_SHARES: KeyedSemaphore<{ MAX_COMPILATIONS / 2 }> = KeyedSemaphore::new();
 /// The fields that hold an expression, in all kinds.
 const FIELDS: [&str; 4] = ["expression", "messageExpression", "rule", "valueExpression"];
 

@@ -227,8 +227,13 @@ impl Strategy {
         if let Some(excess) = super::expression_budget::excess(new, old) {
             return vec![excess];
         }
+        let share = match new.get("/metadata/namespace").and_then(Value::as_str) {
+            Some(namespace) => Some(super::expression_budget::NAMESPACE_SHARES.acquire(namespace).await),
+            None => None,
+        };
         let (new, old) = (new.clone(), old.cloned());
         Box::pin(crate::expression_budget::aside(&super::expression_budget::COMPILATIONS, move || {
+            let _until_done = share;
             judge(&new, old.as_ref())
         }))
         .await

@@ -41,7 +41,6 @@ const MAX_UNAUTHENTICATED_BYTES: usize = 256 << 20;
 pub(crate) const RETRY_AFTER_SECONDS: u32 = 1;
 /// Between two log lines about the same limit.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 const SYSTEM_ACCOUNT: &str = "system:serviceaccount:kube-system:";
 /// The accounts that `quorate federation join` creates for hubs.
 const HUB_ACCOUNT: &str = "system:serviceaccount:quorate-federation:";
@@ -75,14 +74,6 @@ impl Rank {
 fn is_system(identity: &Identity) -> bool {
     identity.node_name().is_some()
         || [SYSTEM_ACCOUNT, HUB_ACCOUNT, "system:kube-"].iter().any(|own| identity.user.starts_with(own))
-}
-
-/// Whoever may edit a namespace can make any number of service accounts in it, so they share.
-fn tenant(user: &str) -> &str {
-    match user.rfind(':') {
-        Some(end) if user.starts_with(SERVICE_ACCOUNT) && !user.starts_with(SYSTEM_ACCOUNT) => &user[..end],
-        _ => user,
-    }
 }
 
 /// A limit that a client can meet.
@@ -138,7 +129,7 @@ impl Budget {
             Rank::Lease | Rank::Administrator => Tier::Reserved,
         };
         // A user's other requests must not use up the share of its Leases.
-        Payer { tenant: self.tenants.hash_one((tenant(&identity.user), tier)), tier }
+        Payer { tenant: self.tenants.hash_one((identity.tenant(), tier)), tier }
     }
 
     /// Counts and logs a refusal, and words it.
@@ -184,7 +175,7 @@ mod tests {
         assert_eq!([rank(&user, lease), rank(&user, "/readyz")], [Rank::Ordinary, Rank::Probe]);
         assert_eq!(rank(&Identity::service_account("quorate-federation", "hub"), lease), Rank::Lease);
         assert_eq!(rank(&Identity::new("ann", &[CLUSTER_ADMINS]), "/api"), Rank::Administrator);
-        assert_eq!(tenant(&user.user), tenant(&Identity::service_account("a", "c").user));
-        assert_ne!(tenant(&Identity::controller("a").user), tenant(&Identity::controller("b").user));
+        assert_eq!(user.tenant(), Identity::service_account("a", "c").tenant());
+        assert_ne!(Identity::controller("a").tenant(), Identity::controller("b").tenant());
     }
 }

@@ -21,6 +21,7 @@ use quorate_api::resource::Verb;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, BodySender};
+use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use quorate_raft_store::Consistency;
 
 use crate::call::Call;
@@ -37,12 +38,16 @@ const NETWORK: &str = "networkfeed";
 const PEERS: &str = "peerfeed";
 /// A subscription ends after this plus up to as much again, as a watch does, so that it is authorized again.
 const MIN_LIFE: Duration = Duration::from_mins(30);
+/// Frames are paced by the number of subscribers, so one node could delay them for all. It needs two, and those of its
+/// broken connections count until they time out.
+const NODE_SUBSCRIPTIONS_MAX: usize = 32;
 
 /// The feeds that are being followed. Each starts with its first subscriber.
 #[derive(Debug, Default)]
 pub(crate) struct NodeFeeds {
     network: Mutex<Option<Arc<Feed>>>,
     peers: Mutex<Option<Arc<Feed>>>,
+    node_shares: KeyedSemaphore<NODE_SUBSCRIPTIONS_MAX>,
 }
 
 pub(crate) fn is_asked(info: &RequestInfo) -> bool {
@@ -62,6 +67,9 @@ pub(crate) fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         }
     };
     let server = call.server.clone();
+    let too_many = || Status::too_many_requests("this node has too many open feeds; close one of them", 1);
+    let take_share = |node| server.node_feeds().node_shares.try_acquire(node).ok_or_else(too_many);
+    let share = call.identity.node_name().map(take_share).transpose()?;
     let feed = if info.resource == NETWORK {
         Feed::running(&server.node_feeds().network, &server, network::Network::default)
     } else {
@@ -89,7 +97,7 @@ pub(crate) fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         drop(interruption);
         sender.end();
     });
-    let mut response = typed(body, MEDIA_TYPE);
+    let mut response = typed(body.holding(share), MEDIA_TYPE);
     // Frames are shared by all subscribers, and the journal bounds them.
     response.extensions_mut().insert(Charged);
     Ok(response)

@@ -166,7 +166,7 @@ pub(crate) struct Seen {
     intake: Arc<intake::Intake>,
     shares: Shares,
     /// In the share of the first user who has asked.
-    place: OnceLock<Place>,
+    place: OnceLock<Vec<Place>>,
     slots: Slots,
     slot: Mutex<Option<Slot>>,
     footprint: Arc<Footprint>,
@@ -218,7 +218,7 @@ impl Seen {
         // Anybody can send a health check, so it earns its connection no reserve.
         let rank = if rank == Rank::Probe { Rank::Ordinary } else { rank };
         let slot = self.slots.take(rank).ok_or_else(|| budget.refuse(Limit::Connections))?;
-        let place = (!identity.in_group(MASTERS)).then(|| self.shares.take(&identity.user)).transpose()?;
+        let place = (!identity.in_group(MASTERS)).then(|| self.shares.take(identity)).transpose()?;
         self.footprint.assign(budget.payer(identity, rank))?;
         if let Some(place) = place {
             self.place.get_or_init(|| place);

@@ -131,6 +131,7 @@ struct Shared {
     closing: CancellationToken,
     cut_off: Arc<Notify>,
     node_watches: Arc<chain::deleted_nodes::NodeWatches>,
+    snapshot_shares: crate::backup::SnapshotShares,
     key_services: Mutex<Option<Result<(), String>>>,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
 }
@@ -161,6 +162,7 @@ impl Server {
         Ok(Self(Arc::new(Shared {
             cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
             node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
+            snapshot_shares: crate::backup::SnapshotShares::new(),
             renewals: Renewals::start(source, metrics.batched_renewals.clone()),
             binding_guards: BindingGuards::start(config.binding_guards, source),
             fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
@@ -324,6 +326,10 @@ impl Server {
 
     pub(crate) fn node_watches(&self) -> &chain::deleted_nodes::NodeWatches {
         &self.0.node_watches
+    }
+
+    pub(crate) fn snapshot_shares(&self) -> &crate::backup::SnapshotShares {
+        &self.0.snapshot_shares
     }
 
     pub fn settings(&self) -> &ServerConfig {

@@ -16,6 +16,8 @@ pub mod continuation;
 pub mod fence;
 pub mod key;
 pub mod key_lock;
+#[doc(hidden)]
+pub mod keyed_semaphore;
 pub mod metrics;
 pub mod namespaces;
 pub mod pods_by_node;

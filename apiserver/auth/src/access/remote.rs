@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_apiserver_outbound::{Client, Fault};
+use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use quorate_env::Clock;
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
@@ -23,13 +24,21 @@ pub struct Remote {
     limit: Duration,
     pauses: [Duration; 2],
     calls: Semaphore,
+    tenant_shares: KeyedSemaphore<{ MAX_CALLS / 2 }>,
     clock: Clock,
 }
 
 impl Remote {
     pub fn new(kubeconfig: &Path, limit: Duration, kit: &Kit) -> Result<Self, String> {
         let client = kit.outbound.kubeconfig(kubeconfig).map_err(|why| why.to_string())?.bounded(MAX_REPLY_BYTES);
-        Ok(Self { client, limit, pauses: PAUSES, calls: Semaphore::new(MAX_CALLS), clock: kit.env.clock.clone() })
+        Ok(Self {
+            client,
+            limit,
+            pauses: PAUSES,
+            calls: Semaphore::new(MAX_CALLS),
+            tenant_shares: KeyedSemaphore::new(),
+            clock: kit.env.clock.clone(),
+        })
     }
 
     pub fn pausing(self, first: Duration) -> Self {
@@ -50,6 +59,15 @@ impl Remote {
             // serde would fill a struct from a list, and read `[true]` as a yes.
             _ => Err("the response is not a valid review: its status is not an object".to_owned()),
         }
+    }
+
+    /// The same within the tenant's share of the calls.
+    pub(crate) async fn ask_for(&self, tenant: &str, review: String) -> Result<Value, String> {
+        let asking = async {
+            let _share = self.tenant_shares.acquire(tenant).await;
+            self.ask(review).await
+        };
+        self.clock.timeout(self.limit, asking).await.map_err(|_elapsed| "context deadline exceeded")?
     }
 
     async fn post(&self, review: Bytes) -> Result<Bytes, String> {

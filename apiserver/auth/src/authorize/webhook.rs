@@ -110,11 +110,11 @@ impl Webhook {
     }
 
     pub(super) async fn judge(&self, attributes: &Attributes<'_>) -> Verdict {
-        let verdict = self.ask(spec(attributes)).await;
+        let verdict = self.ask(attributes.identity.tenant(), spec(attributes)).await;
         verdict.unwrap_or_else(|why| Verdict { opinion: self.on_failure, errors: vec![why], ..Verdict::default() })
     }
 
-    async fn ask(&self, mut spec: Value) -> Result<Verdict, String> {
+    async fn ask(&self, tenant: &str, mut spec: Value) -> Result<Verdict, String> {
         if !self.is_for(&spec)? {
             return Ok(Verdict::default());
         }
@@ -135,7 +135,7 @@ impl Webhook {
         if let Some(known) = self.answers.get(&key, now) {
             return Ok(known);
         }
-        let status = self.remote.ask(review).await;
+        let status = self.remote.ask_for(tenant, review).await;
         let result = if status.is_ok() { "success" } else { "error" };
         self.kit.metrics.webhook_evaluations.with_label_values(&[self.name.as_str(), result]).inc();
         let Answer { allowed, denied, reason } = serde_json::from_value(status?).map_err(|why| why.to_string())?;

@@ -21,6 +21,7 @@ use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, BodySender};
 use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use quorate_apiserver_storage::{Home, Stored};
 use quorate_env::blocking;
 use quorate_raft_store::backup::Version;
@@ -28,6 +29,7 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::call::Call;
+use crate::chain::deadline::ReadWithin;
 use crate::server::Server;
 
 pub const PATH: &str = "/quorate/v1/history";
@@ -36,6 +38,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const ANY: &str = "*";
 /// Answers that are being made or sent. Each can take hundreds of megabytes.
 const ANSWERS_MAX: usize = 2;
+/// For making and reading an answer: a client that reads nothing must not keep its permit.
+const ANSWER_LIMIT: Duration = Duration::from_hours(1);
 
 /// What the backups are asked.
 #[derive(Clone, Debug)]
@@ -55,11 +59,16 @@ pub type Answer = BoxFuture<'static, Result<(Timestamp, Vec<Version>), String>>;
 pub struct Source {
     ask: Box<dyn Fn(Question) -> Answer + Send + Sync>,
     answers: Arc<Semaphore>,
+    tenant_shares: KeyedSemaphore<{ ANSWERS_MAX / 2 }>,
 }
 
 impl Source {
     pub fn new(ask: impl Fn(Question) -> Answer + Send + Sync + 'static) -> Self {
-        Self { ask: Box::new(ask), answers: Arc::new(Semaphore::new(ANSWERS_MAX)) }
+        Self {
+            ask: Box::new(ask),
+            answers: Arc::new(Semaphore::new(ANSWERS_MAX)),
+            tenant_shares: KeyedSemaphore::new(),
+        }
     }
 }
 
@@ -106,6 +115,7 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         None => vec![Home::new("", "namespaces").object("", namespace), Home::new(ANY, ANY).object(namespace, ANY)],
     };
     let patterns = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
+    let share = super::tenant_share(call, &source.tenant_shares).await?;
     let permit = source
         .answers
         .clone()
@@ -117,16 +127,17 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     let (sender, body) = Body::channel();
     let clock = server.env().clock.clone();
     let answer = async move { asked.answer(&server, found.await?).await }.boxed();
-    call.server.requests().spawn_until_cancelled("history", send(answer, sender, permit, clock));
+    call.server.requests().spawn_until_cancelled("history", send(answer, sender, [permit, share], clock));
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.extensions_mut().insert(ReadWithin(ANSWER_LIMIT));
     Ok(response)
 }
 
 async fn send(
     mut answer: BoxFuture<'static, Result<String, String>>,
     sender: BodySender,
-    permit: OwnedSemaphorePermit,
+    permits: [OwnedSemaphorePermit; 2],
     clock: quorate_env::Clock,
 ) {
     let answer = loop {
@@ -136,7 +147,7 @@ async fn send(
             Err(_elapsed) => return,
         }
     };
-    if sender.send(crate::memory::attach(Bytes::from(answer), permit)).await.is_ok() {
+    if sender.send(crate::memory::attach(Bytes::from(answer), permits)).await.is_ok() {
         sender.end();
     }
 }

@@ -8,6 +8,7 @@ use quorate_api::object::Object;
 use quorate_api::patch::go_text;
 use quorate_apiserver_registry::custom::{Custom, ScalePaths};
 use quorate_apiserver_registry::expression_budget::aside;
+use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use quorate_validation::{Stopwatch, Validator, Write};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -18,6 +19,7 @@ use crate::server::Server;
 /// Few enough to leave the store its share of the threads for blocking work.
 const MAX_LONG_VALIDATIONS: usize = 6;
 static VALIDATIONS: Semaphore = Semaphore::const_new(MAX_LONG_VALIDATIONS);
+static TENANT_SHARES: KeyedSemaphore<{ MAX_LONG_VALIDATIONS / 2 }> = KeyedSemaphore::new();
 
 pub(crate) async fn validate(
     custom: &Arc<Custom>,
@@ -33,7 +35,9 @@ pub(crate) async fn validate(
         Some(findings) => findings,
         None => {
             let (custom, server) = (Arc::clone(custom), call.server.clone());
+            let share = TENANT_SHARES.acquire(call.identity.tenant()).await;
             aside(&VALIDATIONS, move || {
+                let _until_done = share;
                 let validator = custom.validator.get_or_init(|| compile(&custom, &server));
                 validator.validate(custom.schema(), Write { new: &new, old: old.as_ref(), only_status })
             })
