@@ -168,7 +168,9 @@ impl Authenticator {
         Ok(identified)
     }
 
-    async fn identify(
+    /// The same without changing the request or counting an attempt, to check an open stream again.
+    #[doc(hidden)]
+    pub async fn identify(
         &self,
         request: &Parts,
         path: &str,

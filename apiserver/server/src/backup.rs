@@ -22,7 +22,7 @@ pub const SNAPSHOT_PATH: &str = "/quorate/v1/snapshot";
 /// How long a request waits for an earlier one of its tenant.
 const SHARE_WAIT: Duration = Duration::from_secs(20);
 /// A download that makes no progress for this long is broken off, and frees its share.
-const STALL_LIMIT: Duration = Duration::from_mins(2);
+const STALL_LIMIT: Duration = Duration::from_mins(5);
 
 /// Each download holds one of the threads for blocking work, which the store needs too.
 pub(crate) type SnapshotShares = KeyedSemaphore<2>;

@@ -9,6 +9,7 @@ mod filters;
 pub(crate) mod gate;
 mod memory;
 pub(crate) mod observe;
+pub(crate) mod revalidate;
 pub(crate) mod slow;
 pub(crate) mod stages;
 
@@ -54,6 +55,7 @@ pub(crate) struct Trusted {
 /// The filter chain. Each step passes the request on or rejects it.
 async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, Rejection> {
     gate::caught_up(call).await?;
+    let presented = revalidate::presented(call);
     filters::authenticate(call).await?;
     call.audit.open(call).await?;
     deleted_nodes::refuse(call).await?;
@@ -66,6 +68,7 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     let (account, unseat) = (call.memory.clone(), filters::offer_unseat(call));
     let rest = async {
         filters::authorize(call).await?;
+        revalidate::start(call, presented);
         call.server.fairness().admit_event(call)?;
         crate::verb::write::renewal::capacity::admit_node(call).await?;
         Ok(router::dispatch(call).await?)
@@ -102,7 +105,8 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
             call.warnings.add(hint);
         }
     }
-    let response = memory::settle(&call, result.unwrap_or_else(|status| respond::status(&status)), is_pretty);
+    let response = revalidate::enforce(&mut call, result.unwrap_or_else(|status| respond::status(&status)));
+    let response = memory::settle(&call, response, is_pretty);
     if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>() {
         seen.note_answer(call.parts.version, response.status());
     }

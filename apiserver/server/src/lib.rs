@@ -30,6 +30,7 @@
 //! - A node's ledger says what its pods take; the leader looks whether it does (`ledger_check.rs`).
 //! - A binding is committed exactly if anti-affinity and hard spread allow it at that moment, and a gang's bindings all or
 //!   none (`binding_guards.rs`, `tests/it/binding_guards.rs`).
+//! - A stream ends when its credentials or its rights do (`chain/revalidate.rs`, `tests/it/revocation.rs`).
 //! - No machine joins under the name of a node that is Ready (`join.rs`).
 //!
 //! Bounds: requests in flight and in queues in `fairness/rules.rs`; bodies [`call::MAX_BODY_BYTES`]; connections, streams

@@ -17,6 +17,7 @@ use quorate_apiserver_outbound::nodes::{Answer, Passage};
 use quorate_apiserver_pki::identity::Peer;
 
 use crate::call::Call;
+use crate::chain::revalidate;
 use crate::server::Server;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
@@ -27,7 +28,7 @@ pub(crate) struct Relayed;
 
 /// The caller's request without its credentials, and yet without a URI.
 pub(crate) fn request(call: &Call, upgrading: bool) -> Request<RequestBody> {
-    let mut request = Request::new(call.take_body());
+    let mut request = Request::new(revalidate::take_body(call));
     *request.method_mut() = call.parts.method.clone();
     let to = request.headers_mut();
     headers::copy_request(&call.parts.headers, to, upgrading);

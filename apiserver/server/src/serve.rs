@@ -346,6 +346,9 @@ impl Connection {
             if let Some(upgraded) = response.extensions_mut().remove() {
                 socket.keep(upgraded);
             }
+            if let Some(revalidation) = response.extensions_mut().remove() {
+                socket.fail_when_revoked(revalidation);
+            }
             // HTTP/1.1 has one request at a time, and may be upgraded and outlive the task that takes its turns.
             if version == Version::HTTP_2 && response.status() == StatusCode::TOO_MANY_REQUESTS {
                 seen.intake.pace(clock.now());

@@ -131,6 +131,7 @@ struct Shared {
     closing: CancellationToken,
     cut_off: Arc<Notify>,
     node_watches: Arc<chain::deleted_nodes::NodeWatches>,
+    open_streams: chain::revalidate::OpenStreams,
     snapshot_shares: crate::backup::SnapshotShares,
     key_services: Mutex<Option<Result<(), String>>>,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
@@ -163,6 +164,7 @@ impl Server {
             cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
             node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
             snapshot_shares: crate::backup::SnapshotShares::new(),
+            open_streams: chain::revalidate::OpenStreams::default(),
             renewals: Renewals::start(source, metrics.batched_renewals.clone()),
             binding_guards: BindingGuards::start(config.binding_guards, source),
             fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
@@ -326,6 +328,10 @@ impl Server {
 
     pub(crate) fn node_watches(&self) -> &chain::deleted_nodes::NodeWatches {
         &self.0.node_watches
+    }
+
+    pub(crate) fn open_streams(&self) -> &chain::revalidate::OpenStreams {
+        &self.0.open_streams
     }
 
     pub(crate) fn snapshot_shares(&self) -> &crate::backup::SnapshotShares {

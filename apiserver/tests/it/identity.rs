@@ -29,7 +29,7 @@ const READY_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) struct Rooted {
     pub(crate) world: World,
     pub(crate) env: Env,
-    pki: Arc<Pki>,
+    pub(crate) pki: Arc<Pki>,
     _home: tempfile::TempDir,
 }
 
@@ -100,7 +100,7 @@ impl Rooted {
     }
 
     /// As a client on the network with a bearer token.
-    async fn bearing(&self, token: &str, method: Method, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn bearing(&self, token: &str, method: Method, path: &str, body: &Value) -> Answer {
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -113,7 +113,7 @@ impl Rooted {
         Answer::read(self.world.server.handle(request).await).await
     }
 
-    async fn token(&self, account: &str, spec: &Value) -> Answer {
+    pub(crate) async fn token(&self, account: &str, spec: &Value) -> Answer {
         self.world.post(&format!("{ACCOUNTS}/{account}/token"), &json!({"spec": spec})).await
     }
 }

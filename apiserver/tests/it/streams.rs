@@ -234,8 +234,12 @@ impl Cluster {
 
     /// A connection to the API server as the super-administrator.
     async fn connect(&self) -> Client {
+        self.connect_as(&self.pki.break_glass().unwrap()).await
+    }
+
+    async fn connect_as(&self, user: &Leaf) -> Client {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let (chain, key) = pair(&self.pki.break_glass().unwrap());
+        let (chain, key) = pair(user);
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let config = builder.with_root_certificates(roots(&self.pki)).with_client_auth_cert(chain, key).unwrap();
         let stream = TcpStream::connect(self.api).await.unwrap();

@@ -22,7 +22,7 @@ use crate::verb::write::renewal;
 /// Before the revocations are watched again, after their watch could not start or has ended.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Among a watch's extensions: cancelled when the certificates of its node are revoked.
+/// Among a stream's extensions: cancelled when the certificates of its node are revoked, or by [`super::revalidate`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Revoked(pub(crate) CancellationToken);
 

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::DropGuard;
 
 use crate::audit::Trail;
+use crate::chain::revalidate::{REVOKED, Revalidation, Revocation};
 
 /// What rustls takes at once.
 const MAX_HELD_BYTES: usize = 64 << 10;
@@ -33,6 +34,8 @@ struct Inner<S> {
     failure: Option<io::Error>,
     /// Of the request that has taken the connection over, and ends with it.
     upgraded: Option<Trail>,
+    /// Of the same request.
+    revocation: Option<Revocation>,
     /// Tells when the stream is closed, whoever had it last.
     _open: DropGuard,
 }
@@ -53,12 +56,17 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
             written: 0,
             failure: None,
             upgraded: None,
+            revocation: None,
             _open: open,
         })))
     }
 
     pub(super) fn keep(&self, upgraded: Trail) {
         self.0.lock().upgraded.replace(upgraded);
+    }
+
+    pub(super) fn fail_when_revoked(&self, revalidation: Revalidation) {
+        self.0.lock().revocation = Some(Revocation::new(revalidation));
     }
 
     /// Runs what writes to this stream, and sends what it has written after each of its turns.
@@ -76,6 +84,15 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
             outcome
         })
         .await
+    }
+}
+
+impl<S> Inner<S> {
+    fn check_revocation(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if self.revocation.as_mut().is_some_and(|revocation| revocation.poll_is_revoked(context)) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, REVOKED));
+        }
+        Ok(())
     }
 }
 
@@ -108,6 +125,7 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for Corked<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut inner = self.0.lock();
+        inner.check_revocation(context)?;
         match inner.failure.take() {
             Some(error) => Poll::Ready(Err(error)),
             None => Pin::new(&mut inner.stream).poll_read(context, buffer),
@@ -126,6 +144,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut inner = self.0.lock();
+        inner.check_revocation(context)?;
         if !inner.holds {
             return Pin::new(&mut inner.stream).poll_write_vectored(context, slices);
         }

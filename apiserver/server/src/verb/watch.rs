@@ -151,7 +151,7 @@ struct Stream {
     /// As metrics name it.
     scope: &'static str,
     deadline: Instant,
-    /// Present if the client is a node with a certificate.
+    /// Absent for in-process clients.
     revoked: Option<Revoked>,
     /// `None` if it gets only the last one.
     bookmarks: Option<Bookmarks>,

@@ -62,3 +62,43 @@ async fn a_broken_frame_ends_its_stream_at_both_ends() {
     }
     cluster.scope.cancel();
 }
+
+#[tokio::test]
+async fn commands_and_logs_end_when_their_user_loses_the_right() {
+    let cluster = Cluster::start().await;
+    let binding = crate::revocation::grant_all(&cluster.world, "ann").await;
+    let ann = cluster.pki.client("ann", None).unwrap();
+    let exec = format!("POST {PODS}/web/exec?container=main&command=sh&stdout=1 {SPDY}");
+    let log = format!("GET {PODS}/web/log?container=main&follow HTTP/1.1\r\nHost: k\r\n\r\n");
+
+    let mut revoked = Vec::new();
+    for (request, greeting) in [(&exec, "hello "), (&log, "first\n")] {
+        let mut client = cluster.connect_as(&ann).await;
+        client.send(request).await;
+        client.read_until(greeting).await;
+        revoked.push(client);
+    }
+    let mut bystander = cluster.connect().await;
+    bystander.send(&exec).await;
+    bystander.read_until("hello ").await;
+
+    cluster.world.delete(&binding, &serde_json::Value::Null).await.expect(200);
+    tokio::time::pause();
+    tokio::time::advance(std::time::Duration::from_secs(9)).await;
+    tokio::time::resume();
+
+    for mut client in revoked {
+        drop(
+            cluster
+                .env
+                .clock
+                .timeout(LIMIT, tokio::io::copy(&mut client.stream, &mut tokio::io::sink()))
+                .await
+                .unwrap(),
+        );
+    }
+    cluster.node.client_left().await;
+    bystander.send("still here").await;
+    bystander.read_until("still here").await;
+    cluster.scope.cancel();
+}

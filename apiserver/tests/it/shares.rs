@@ -1,0 +1,47 @@
+//! A tenant that holds all it can of a pool leaves some for others.
+
+use futures::FutureExt;
+use http::{Request, Response};
+use quorate_apiserver::Identity;
+use quorate_apiserver::backup::history;
+use quorate_apiserver::body::{Body, no_body};
+use tower::ServiceExt;
+
+use crate::revocation::grant_all;
+use crate::world::World;
+
+async fn open(world: &World, user: Identity, path: &str) -> Response<Body> {
+    world.server.in_process(user, None).oneshot(Request::get(path).body(no_body()).unwrap()).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_gets_one_of_the_two_answers_from_history() {
+    let world = World::with_authority().await;
+    world.server.serve_history(history::Source::new(|_question| std::future::pending().boxed()));
+    let path = format!("{}?namespace=a&at=2026-01-01T00:00:00Z", history::PATH);
+
+    let mut answers = Vec::new();
+    for (namespace, name) in [("a", "one"), ("a", "two"), ("b", "one")] {
+        let account = Identity::service_account(namespace, name);
+        grant_all(&world, &account.user).await;
+        answers.push(open(&world, account, &path).await);
+    }
+
+    assert_eq!(answers.iter().map(Response::status).collect::<Vec<_>>(), [200, 429, 200]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_has_a_bounded_number_of_feeds() {
+    let world = World::with_authority().await;
+    let subscribe =
+        |node: &str| open(&world, Identity::node(node), "/apis/network.quorate.io/v1/networkfeed?watch=true");
+
+    let mut feeds = Vec::new();
+    for _ in 0..32 {
+        feeds.push(subscribe("n1").await);
+    }
+    assert_eq!([subscribe("n1").await.status(), subscribe("n2").await.status()], [429, 200]);
+
+    assert_eq!(feeds.pop().unwrap().status(), 200);
+    assert_eq!(subscribe("n1").await.status(), 200);
+}
