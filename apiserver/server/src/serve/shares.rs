@@ -1,4 +1,4 @@
-//! A listener's connections, shared out by user. Strangers hold half of them at most, so no single user can take the rest.
+//! A listener's connections, shared out by user and by namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
