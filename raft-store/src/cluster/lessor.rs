@@ -154,7 +154,8 @@ impl Lessor {
             return not_leader;
         }
         times.begin(now.term);
-        let new = Time { granted, until: full, ends: false };
+        // Not from `arrived`: another leader may have acknowledged a later renewal while this one waited.
+        let new = Time { granted, until: self.clock.now() + seconds(granted_seconds), ends: false };
         let time = times.by_id.entry(id).or_insert(new);
         if time.granted != granted {
             *time = new;
