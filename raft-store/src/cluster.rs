@@ -10,6 +10,7 @@ pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod membership_check;
 pub(crate) mod peer;
+pub(crate) mod progress;
 pub(crate) mod propose;
 pub(crate) mod read_index;
 pub(crate) mod rebuild;

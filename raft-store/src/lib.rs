@@ -29,7 +29,8 @@
 //! - nobody who cannot win deposes a leader that the quorum hears (`tests/it/membership.rs`);
 //! - a full disk refuses what adds to it, has room held for deletes and updates, serves reads and is waited out (`space_guard`,
 //!   `tests/it/full_disk.rs`);
-//! - a leader whose disk stalls lets another lead, once (`background::stall`, `tests/it/slow_disk.rs`);
+//! - a leader that completes no work is replaced if another member could commit, and only then (`background::watchdog`,
+//!   `succession`, `tests/it/partial_faults.rs`, `slow_disk.rs`);
 //! - a directory of the format before opens and goes on (`tests/it/golden.rs`);
 //! - members whose states differ are found by the `state::hash`, and one that differs from the majority stops serving (`fence`,
 //!   `tests/it/integrity.rs`);
@@ -112,6 +113,8 @@ pub use state::mvcc::scan::{Scan, Scanned, Visitor};
 pub use state::watch::{Batch, Facet, Watcher};
 pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus};
 pub use store::Store;
+#[doc(hidden)]
+pub use {cluster::peer::simulated::PartialFault, status::VirtualIpReport};
 
 /// What this version can do; members agree on the lowest among them.
 pub const FEATURE_LEVEL: u32 = 8;

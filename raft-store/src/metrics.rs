@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use prometheus::core::{Collector, Metric};
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+};
 
 /// The number of a member, in etcd's spelling.
 const TO: &str = "To";
@@ -19,6 +21,10 @@ pub(crate) struct Metrics {
     pub(crate) entries_per_fsync: Histogram,
     pub(crate) leader_changes: IntCounter,
     pub(crate) hand_overs: IntCounter,
+    pub(crate) step_downs: IntCounterVec,
+    pub(crate) member_ready: IntGaugeVec,
+    pub(crate) broken_paths: IntGaugeVec,
+    pub(crate) virtual_ip_held: IntGaugeVec,
     pub(crate) failed: IntCounter,
     pub(crate) pending: IntGauge,
     pub(crate) fenced: IntGauge,
@@ -92,6 +98,14 @@ impl Metrics {
             leader_changes: made.counter("etcd_server_leader_changes_seen_total", "Leader changes seen."),
             hand_overs: made
                 .counter("store_slow_disk_hand_overs_total", "Leadership transfers caused by a stalled or slow disk."),
+            step_downs: made.counters(
+                "store_step_downs_total",
+                "Leadership transfers by a leader that could not serve.",
+                "cause",
+            ),
+            member_ready: made.gauges("store_member_ready", "Whether a live member completes its work.", &["member"]),
+            broken_paths: made.gauges("store_path_broken", "1 while calls between live members fail.", &["from", "to"]),
+            virtual_ip_held: made.gauges("quorate_virtual_ip_held", "Whether this member holds it.", &["address"]),
             failed: made.counter("etcd_server_proposals_failed_total", "Proposals without an answer."),
             pending: made.gauge("etcd_server_proposals_pending", "Pending proposals."),
             fenced: made.gauge("store_fenced", "1 while this member serves no requests because its state is corrupt."),
@@ -201,6 +215,10 @@ impl Maker<'_> {
 
     fn gauge(&self, name: &str, help: &str) -> IntGauge {
         self.register(IntGauge::new(name, help))
+    }
+
+    fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
+        self.register(IntGaugeVec::new(Opts::new(name, help), labels))
     }
 
     fn seconds(&self, name: &str, help: &str) -> Histogram {

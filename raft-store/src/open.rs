@@ -46,7 +46,7 @@ use crate::model::Revision;
 use crate::pool::Pool;
 use crate::raft::Raft;
 use crate::raft::executor::Lane;
-use crate::raft::log::{LogStore, Writer};
+use crate::raft::log::{LogStore, WRITER_THREAD, Writer};
 use crate::raft::machine::StateMachine;
 use crate::raft::sealed_disks::SealedDisks;
 use crate::state::engine::{self, Engine};
@@ -85,7 +85,7 @@ pub(crate) struct Parts {
     pub(crate) changer: Changer,
     routes: Routes,
     admission: Arc<Admission>,
-    elections: Arc<Elections>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) swept: watch::Sender<Swept>,
     pub(crate) metrics: Arc<Metrics>,
@@ -196,8 +196,8 @@ impl Opening {
         let keeper = self.disks.keeper.clone();
         let log = LogStore::open(self.disks.log.clone(), writer.clone(), keeper).map_err(disk_error(&path))?;
         let (timing, clock) = (self.links.timing(), &self.env.clock);
-        let readiness = Readiness::new(clock.clone(), log.last(), timing.clone());
         let elections = self.elections(id, &log, &machine);
+        let readiness = Readiness::new(clock.clone(), log.last(), timing.clone(), elections.progress.clone());
         let reader = |fence| Reader::new(self.disks.state.clone(), self.disks.pool.clone(), fence);
         let connector = Connector {
             own_id: id,
@@ -301,7 +301,7 @@ impl Opening {
             self.scope.spawn("log-writer", task);
             return Ok(writer);
         }
-        let thread = std::thread::Builder::new().name("log-writer".to_owned());
+        let thread = std::thread::Builder::new().name(WRITER_THREAD.to_owned());
         thread
             .spawn(move || {
                 let _guard = fatal::AbortOnPanic("log writer");

@@ -73,7 +73,7 @@ pub struct MemberTiming {
     pub heartbeat: Duration,
     /// It starts an election after so long without a heartbeat.
     pub election_timeout: Duration,
-    /// It has applied what a quorum confirmed in the last seconds, or has only just started.
+    /// Its writes complete and it has applied what a quorum confirmed in the last seconds, or it has only just started.
     pub ready: bool,
     pub applied_index: u64,
 }
@@ -90,6 +90,31 @@ impl MemberTiming {
             ready: !member.unready,
             applied_index: member.applied,
         })
+    }
+}
+
+/// One member's state of the virtual IP.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VirtualIpReport {
+    pub address: String,
+    pub hardware_address: Vec<u8>,
+    pub held: bool,
+    /// Why it could not hold the address; empty if it could.
+    pub problem: String,
+}
+
+impl From<proto::VirtualIp> for VirtualIpReport {
+    fn from(report: proto::VirtualIp) -> Self {
+        let proto::VirtualIp { address, hardware_address, held, problem } = report;
+        Self { address, hardware_address: hardware_address.into(), held, problem }
+    }
+}
+
+impl From<VirtualIpReport> for proto::VirtualIp {
+    fn from(report: VirtualIpReport) -> Self {
+        let VirtualIpReport { address, hardware_address, held, problem } = report;
+        Self { address, hardware_address: hardware_address.into(), held, problem }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The handle that callers hold.
 
 mod backups;
+mod health;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -254,10 +255,7 @@ impl Store {
 
     /// Round trips, timers and progress of the members that were heard of lately, this one included.
     pub fn timings(&self) -> BTreeMap<MemberId, MemberTiming> {
-        let mut own = self.0.members.own();
-        (own.unready, own.applied) = (self.0.readiness.is_stuck(), self.0.machine.applied_index());
-        let members = self.0.members.alive().into_iter().chain([own]);
-        members.filter_map(|member| Some((member.id, MemberTiming::of(&member)?))).collect()
+        self.live_members().into_iter().filter_map(|member| Some((member.id, MemberTiming::of(&member)?))).collect()
     }
 
     /// One line for each backup that a live member is configured to make and cannot.
@@ -366,6 +364,7 @@ impl Store {
         now.applied.set(number(machine.applied_index()));
         now.revision.set(number(self.head().0));
         now.cut.set(number(raft.metrics().borrow_watched().purged.map_or(0, |id| id.index)));
+        self.update_health_metrics();
         self.0.metrics.registry()
     }
 

@@ -1,6 +1,6 @@
 //! Members introduce themselves to each other again and again; the leader puts on record what all must know.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +29,12 @@ use crate::status::MemberId;
 
 /// The same until the members of a new cluster know what all of them understand: clients of the etcd API wait for it.
 const FIRST_MEET_EVERY: Duration = Duration::from_millis(50);
+/// What is not on record by then is proposed again in the next round.
+const RECORD_LIMIT: Duration = Duration::from_secs(2);
 /// A member that nobody ever confirmed, and that all others distrust for so many rounds, ends: to wait would change nothing.
 const DISTRUSTED_ROUNDS: u32 = 10;
+/// After so many unanswered rounds, a member that had died would not count as alive any more: the path to it is broken.
+const UNREACHABLE_ROUNDS: u32 = 4;
 
 /// See the module.
 pub(crate) struct Meeting {
@@ -54,6 +58,7 @@ struct Round {
     complaint: Option<OpenError>,
     /// Members that do not accept this one's certificate, or the other way round.
     distrusted: BTreeSet<MemberId>,
+    unanswered: BTreeSet<MemberId>,
     others: usize,
 }
 
@@ -63,6 +68,7 @@ impl Meeting {
         let (mut complaint, mut distrusted) = (None, 0);
         let leader = self.changer.leader.clone();
         let mut leadership = leader.subscribe();
+        let mut missed_rounds = BTreeMap::new();
         loop {
             let disk_full = self.changer.proposer.is_disk_full();
             self.changer.group.members.update_own(|own| own.disk_full = disk_full);
@@ -73,6 +79,7 @@ impl Meeting {
             self.report();
             let round = self.meet_all().await;
             self.purposes.rotate_left(1);
+            self.report_unreachable(&round, &mut missed_rounds);
             let is_alone =
                 round.others > 0 && round.distrusted.len() == round.others && !*self.readiness.subscribe().borrow();
             distrusted = if is_alone { distrusted + 1 } else { 0 };
@@ -90,8 +97,9 @@ impl Meeting {
                 self.changer.group.members.dismiss(why);
                 return;
             }
+            // A stalled leader must go on reporting itself.
             if leader.is_self()
-                && let Err(error) = self.put_on_record().await
+                && let Ok(Err(error)) = leader.clock().timeout(leader.stretch(RECORD_LIMIT), self.put_on_record()).await
             {
                 tracing::error!(%error, "cannot determine which data directories the members have");
             }
@@ -120,12 +128,27 @@ impl Meeting {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let (limits, trips) = (self.elections.limits(), self.elections.timing.round_trips());
         let trips = trips.into_iter().map(|(member, trip)| proto::RoundTrip { member, micros: micros(trip) });
-        let (unready, applied) = (self.readiness.is_stuck(), self.changer.group.machine.applied_index());
+        let problem = self.readiness.problem();
+        let applied = self.changer.group.machine.applied_index();
         self.changer.group.members.update_own(|own| {
             own.round_trips = trips.collect();
             (own.heartbeat, own.election_timeout) = (micros(limits.heartbeat), micros(limits.election));
-            (own.unready, own.applied) = (unready, applied);
+            own.unready = problem.is_some();
+            problem.unwrap_or_default().clone_into(&mut own.problem);
+            own.applied = applied;
         });
+    }
+
+    fn report_unreachable(&self, round: &Round, missed_rounds: &mut BTreeMap<MemberId, u32>) {
+        let members = &self.changer.group.members;
+        missed_rounds.retain(|id, _| round.unanswered.contains(id));
+        for id in &round.unanswered {
+            let missed = missed_rounds.entry(*id).or_default();
+            *missed = missed.saturating_add(1);
+        }
+
+        let unreachable = missed_rounds.iter().filter(|(_, missed)| **missed >= UNREACHABLE_ROUNDS);
+        members.update_own(|own| own.unreachable = unreachable.map(|(id, _)| *id).collect());
     }
 
     async fn meet_all(&self) -> Round {
@@ -149,7 +172,8 @@ impl Meeting {
             }
             (id, address, meeting)
         });
-        let mut round = Round { others: others.len(), ..Round::default() };
+        let unanswered = others.iter().map(|(id, _)| *id).collect();
+        let mut round = Round { others: others.len(), unanswered, ..Round::default() };
         for (id, address, meeting) in join_all(calls).await {
             let meeting = match meeting {
                 Ok(meeting) => meeting,
@@ -169,6 +193,7 @@ impl Meeting {
                     self.elections.acknowledged.check_meeting(&meeting);
                     // Another member may now have the address of one that was removed.
                     if let Some(member) = meeting.member.filter(|member| member.id == id) {
+                        round.unanswered.remove(&id);
                         self.routes.answered(id, address);
                         self.changer.group.members.met(member);
                     }

@@ -27,7 +27,7 @@ fn quorum_round_trip(member: &proto::Member, alive: &[proto::Member], voters: us
 fn nearer(own: &proto::Member, alive: &[proto::Member], voters: usize) -> Option<MemberId> {
     let current = quorum_round_trip(own, alive, voters)?;
     let can_lead = |member: &&proto::Member| {
-        !(member.witness || member.fenced || member.disk_full || member.disk_slow || member.unready)
+        !(member.witness || member.fenced || member.disk_full || member.avoided || member.unready)
     };
     let distances =
         alive.iter().filter(can_lead).filter_map(|member| Some((quorum_round_trip(member, alive, voters)?, member.id)));

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
+use crate::cluster::progress::Progress;
 use crate::cluster::read_index::ReadIndexer;
 use crate::error::ReadError;
 use crate::raft::machine::StateMachine;
@@ -36,21 +37,38 @@ pub(crate) struct Readiness {
     confirmed: tokio::sync::watch::Sender<bool>,
     last: Mutex<Last>,
     timing: Arc<Timing>,
+    progress: Arc<Progress>,
     clock: Clock,
 }
 
 impl Readiness {
-    pub(crate) fn new(clock: Clock, had: u64, timing: Arc<Timing>) -> Arc<Self> {
+    pub(crate) fn new(clock: Clock, had: u64, timing: Arc<Timing>, progress: Arc<Progress>) -> Arc<Self> {
         let last = Mutex::new(Last { confirmed: clock.now(), applied: clock.now() });
-        Arc::new(Self { had, confirmed: tokio::sync::watch::Sender::new(false), last, timing, clock })
+        Arc::new(Self { had, confirmed: tokio::sync::watch::Sender::new(false), last, timing, progress, clock })
     }
 
     pub(crate) fn is_ready(&self) -> bool {
         *self.confirmed.borrow() && !self.is_stuck()
     }
 
+    /// Why clients should prefer another member. One whose writes fail goes on serving the reads that a quorum confirms.
+    pub(crate) fn problem(&self) -> Option<&'static str> {
+        let findings = self.progress.findings();
+        let limit = self.limit();
+
+        if let Some(stall) = findings.stall.filter(|_| findings.local >= limit) {
+            Some(stall.describe())
+        } else if !self.has_quorum() {
+            Some("it reaches no leader with a quorum")
+        } else if self.is_stuck() {
+            Some("it is behind the leader")
+        } else {
+            (findings.writes >= limit).then_some("writes wait, and none completes")
+        }
+    }
+
     /// For seconds, or for as long since its start, this member has applied nothing that a quorum confirmed.
-    pub(crate) fn is_stuck(&self) -> bool {
+    fn is_stuck(&self) -> bool {
         !self.is_recent(self.last.lock().applied)
     }
 
@@ -82,7 +100,11 @@ impl Readiness {
     }
 
     fn is_recent(&self, at: Instant) -> bool {
-        self.clock.now().saturating_duration_since(at) < self.timing.stretch(UNCONFIRMED_LIMIT).min(LONGEST_UNCONFIRMED)
+        self.clock.now().saturating_duration_since(at) < self.limit()
+    }
+
+    fn limit(&self) -> Duration {
+        self.timing.stretch(UNCONFIRMED_LIMIT).min(LONGEST_UNCONFIRMED)
     }
 
     pub(crate) fn subscribe(&self) -> tokio::sync::watch::Receiver<bool> {

@@ -1,5 +1,5 @@
-//! A leader whose disk has stalled, or is far slower than another's, lets another member lead. The others' disks would carry
-//! writes on for a while, but what it holds for its own grows, and nobody can tell when that answers again.
+//! A leader whose disk is far slower than another's lets another member lead. The others' disks would carry writes on for a
+//! while, but what it holds for its own grows. A disk that completes nothing is left to `succession`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,13 @@ use quorate_env::clock::Instant;
 
 use crate::cluster::group::Group;
 use crate::cluster::leader::LeaderLink;
+use crate::cluster::progress::Progress;
 use crate::metrics::Metrics;
 use crate::raft::log::Writer;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Whoever took over keeps leadership for so long: where members share one bad disk it would go round and round.
 const SHORTEST_REIGN: Duration = Duration::from_secs(10);
-/// A disk that has stalled is not trusted with leadership for so long after.
-const DISTRUST: Duration = Duration::from_secs(30);
 
 /// A disk is slow that usually takes so many times as long as another member's …
 const SLOW_FACTOR: u32 = 8;
@@ -28,10 +27,15 @@ fn is_slow<I: Iterator<Item = Duration>>(own: Duration, others: impl FnOnce() ->
 }
 
 /// Tell the others how this member's disk is, and let go of leadership in time.
-pub(crate) async fn watch(leader: LeaderLink, group: Group, writer: Writer, metrics: Arc<Metrics>) {
+pub(crate) async fn watch(
+    leader: LeaderLink,
+    group: Group,
+    writer: Writer,
+    progress: Arc<Progress>,
+    metrics: Arc<Metrics>,
+) {
     let clock = leader.clock().clone();
     let mut leads_since: Option<Instant> = None;
-    let mut lagged_at: Option<Instant> = None;
     loop {
         clock.sleep(LOOK_EVERY).await;
         let now = clock.now();
@@ -44,20 +48,15 @@ pub(crate) async fn watch(leader: LeaderLink, group: Group, writer: Writer, metr
         };
         let slowest = group.members.alive().iter().map(|member| Duration::from_micros(member.usual_sync)).max();
         group.members.timing.set_sync(writer.recent_sync().max(slowest.unwrap_or_default()));
-        let lags = writer.is_stalled() || is_slow(usual, others);
+        let lags = is_slow(usual, others);
         if lags {
-            lagged_at = Some(now);
+            progress.note_failure();
         }
-        let is_within = |at: Option<Instant>, limit| at.is_some_and(|at| now.saturating_duration_since(at) < limit);
-        let slow = is_within(lagged_at, DISTRUST);
-        group.members.update_own(|own| {
-            own.disk_slow = slow;
-            own.usual_sync = u64::try_from(usual.as_micros()).unwrap_or(u64::MAX);
-        });
-        if !lags || leads_since.is_none() || is_within(leads_since, SHORTEST_REIGN) {
+        group.members.update_own(|own| own.usual_sync = u64::try_from(usual.as_micros()).unwrap_or(u64::MAX));
+        if !lags || leads_since.is_none_or(|since| now < since + SHORTEST_REIGN) {
             continue;
         }
-        tracing::warn!(?usual, "the disk is stalled or persistently slow; transferring leadership");
+        tracing::warn!(?usual, "the disk is persistently slow; transferring leadership");
         if leader.hand_over_to_a_quick_disk(&group).await {
             metrics.hand_overs.inc();
         }

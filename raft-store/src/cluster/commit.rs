@@ -119,7 +119,13 @@ impl Committer {
             }
             let started = self.clock.now();
             let pending = Pending::new(&self.metrics);
+            let writes = &self.proposer.progress().writes;
+            writes.begin();
             let reply = self.until_deadline(proposal, started).await;
+            // `Overloaded` is no progress: a stalled leader's queue fills up too.
+            if matches!(reply, Ok(_) | Err(CommitError::DiskFull | CommitError::Unfit)) {
+                writes.complete();
+            }
             drop(pending);
             if reply.is_err() {
                 self.metrics.failed.inc();

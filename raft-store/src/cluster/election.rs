@@ -10,6 +10,7 @@ pub(crate) mod heartbeat;
 mod lease;
 mod tails;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use quorate_env::Clock;
 use tokio::sync::Notify;
 
 use crate::cluster::peer::{convert, proto};
+use crate::cluster::progress::{Progress, STALL_LIMIT, StallLimits};
 use crate::cluster::rollback::Acknowledged;
 use crate::raft::log::LogStore;
 use crate::raft::timers::Timers;
@@ -45,7 +47,7 @@ pub(crate) fn without_timers() -> openraft::Config {
 }
 
 /// Whether `agrees` holds for most voters; during a change, of both configurations.
-fn is_quorum(membership: &StoredMembership, agrees: impl Fn(MemberId) -> bool) -> bool {
+pub(crate) fn is_quorum(membership: &StoredMembership, agrees: impl Fn(MemberId) -> bool) -> bool {
     let configurations = membership.membership().get_joint_config();
     !configurations.is_empty()
         && configurations.iter().all(|voters| voters.iter().filter(|voter| agrees(**voter)).count() * 2 > voters.len())
@@ -59,6 +61,9 @@ pub(crate) struct Elections {
     pub(crate) acknowledged: Acknowledged,
     pub(crate) confirmations: Confirmations,
     pub(crate) tails: Mutex<Tails>,
+    pub(crate) progress: Arc<Progress>,
+    /// While this member leads: the followers that report that their calls to it get no answer.
+    pub(crate) unserved: Mutex<BTreeSet<MemberId>>,
     log: LogStore,
     lease: Mutex<Lease>,
     /// Makes the campaign look before its time.
@@ -76,7 +81,20 @@ impl Elections {
     ) -> Arc<Self> {
         let lease = Mutex::new(Lease::new(log.position().0, clock.now()));
         let (confirmations, tails, wake) = (Confirmations::default(), Mutex::default(), Notify::new());
-        Arc::new(Self { own, timers, timing, acknowledged, confirmations, tails, log, lease, wake, clock })
+        Arc::new(Self {
+            own,
+            timers,
+            timing,
+            acknowledged,
+            confirmations,
+            tails,
+            progress: Arc::default(),
+            unserved: Mutex::default(),
+            log,
+            lease,
+            wake,
+            clock,
+        })
     }
 
     pub(crate) fn limits(&self) -> Limits {
@@ -84,6 +102,16 @@ impl Elections {
         // A leader gets no heartbeats that would let old delays expire.
         self.timing.note_delay(Duration::ZERO, self.clock.now());
         self.timing.limits(&self.timers, leader)
+    }
+
+    pub(crate) fn stall_limits(&self) -> StallLimits {
+        StallLimits::new(self.timing.stretch(STALL_LIMIT.max(self.timers.election())))
+    }
+
+    /// Turns false by itself if openraft's core hangs, and with it the heartbeats.
+    pub(crate) fn leads_with_quorum(&self) -> bool {
+        let limit = self.stall_limits().stall;
+        self.lease.lock().led_at().is_some_and(|at| self.clock.now() < at + limit)
     }
 
     /// This member was elected, but no quorum answers it or it has handed over.

@@ -68,15 +68,15 @@ impl LeaderLink {
         self.leadership.send_if_modified(|old| std::mem::replace(old, new) != new)
     }
 
-    /// Hand leadership to the member that is furthest, if this one leads and another one could; to one whose disk is slow only where
+    /// Hand leadership to the member that is furthest, if this one leads and another one could; to one that is avoided only where
     /// there is no other. Returns whether another member leads afterwards.
     pub(crate) fn hand_over<'a>(&'a self, group: &'a Group) -> BoxFuture<'a, bool> {
         self.hand_over_to_one(group, |_member| true)
     }
 
-    /// The same, but never to a member whose disk is slow.
+    /// The same, but never to a member that is avoided, as one with a slow disk is.
     pub(crate) fn hand_over_to_a_quick_disk<'a>(&'a self, group: &'a Group) -> BoxFuture<'a, bool> {
-        self.hand_over_to_one(group, |member| !member.disk_slow)
+        self.hand_over_to_one(group, |member| !member.avoided)
     }
 
     fn hand_over_to_one<'a>(&'a self, group: &'a Group, fits: fn(&proto::Member) -> bool) -> BoxFuture<'a, bool> {
@@ -91,7 +91,8 @@ impl LeaderLink {
             let can_lead = |member: &proto::Member| !member.disk_full && !member.fenced && fits(member);
             let able =
                 group.members.alive().into_iter().filter(|member| can_lead(member) && voters.contains(&member.id));
-            let able: BTreeMap<u64, bool> = able.map(|member| (member.id, !member.disk_slow)).collect();
+            let able: BTreeMap<u64, bool> =
+                able.map(|member| (member.id, !member.avoided && !member.unready)).collect();
             let progress = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
             let others = progress.into_iter().filter_map(|(id, matched)| Some((*able.get(&id)?, matched, id)));
             let Some((_, _, to)) = others.max() else { return false };

@@ -5,6 +5,7 @@ pub(crate) mod convert;
 mod dial;
 pub(crate) mod link;
 pub(crate) mod network;
+pub(crate) mod probe;
 pub(crate) mod server;
 pub(crate) mod service;
 pub(crate) mod simulated;

@@ -11,6 +11,7 @@ use quorate_env::{Clock, Scope};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::cluster::election::Elections;
+use crate::cluster::progress::Progress;
 use crate::disk::space_guard::{Room, Space};
 use crate::error::CommitError;
 use crate::limits::MAX_TRANSACTION_BYTES;
@@ -155,6 +156,10 @@ impl Proposer {
         self.fence.reason()
     }
 
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.elections.progress
+    }
+
     /// Milliseconds since 1970.
     pub(crate) fn wall_ms(&self) -> u64 {
         u64::try_from(self.clock.wall().as_millisecond()).unwrap_or_default()
@@ -218,6 +223,18 @@ impl Proposer {
 
     /// Put what waits into the log until the scope ends.
     pub(crate) async fn run(self, scope: Scope) {
+        // In one task, so that the ticks stop with the proposals.
+        let work = async {
+            tokio::select! {
+                biased;
+                () = self.progress().tick(&self.clock) => {}
+                () = self.send_all(scope) => {}
+            }
+        };
+        self.progress().runtime_pause.clone().cover(work).await;
+    }
+
+    async fn send_all(&self, scope: Scope) {
         let Some(mut receiver) = self.receiver.lock().take() else { return };
         let ways = Arc::new(Semaphore::new(ENTRIES_UNDER_WAY));
         let mut waiting = VecDeque::new();

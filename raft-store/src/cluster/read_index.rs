@@ -46,6 +46,9 @@ impl ReadIndexer {
         let round = confirmations.begin_round();
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(limit);
         let read_at = *self.raft.get_read_linearizer(option).await.ok()?.read_log_id().log_id();
+        if quorate_env::bugs::happens("EarlyConfirmation") {
+            return Some(read_at.index);
+        }
         // openraft can return before a quorum has answered the heartbeats that it has just sent.
         let confirmed = confirmations.confirmed(read_at.leader_id, round, self.raft.server_metrics());
         self.clock.timeout(limit, confirmed).await.ok()?.then_some(read_at.index)
@@ -64,7 +67,11 @@ impl ReadIndexer {
                 return;
             }
             let started = leader.clock().now();
+            self.elections.progress.reads.begin();
             let index = self.round(&leader).await;
+            if index.is_some() {
+                self.elections.progress.reads.complete();
+            }
             self.metrics.latencies.read_index.observe(started.elapsed().as_secs_f64());
             for waiting in batch.drain(..) {
                 // The reader may have gone.

@@ -15,6 +15,7 @@ use crate::disk::{Disk, DiskError, StateDisk};
 use crate::error::OpenError;
 use crate::pool::Pool;
 use crate::raft::executor::Lane;
+use crate::raft::machine::APPLY_THREAD;
 use crate::raft::sealed_disks::SealedDisks;
 
 /// Threads for reads that may wait for the disk.
@@ -81,7 +82,7 @@ impl Disks {
         let readers = std::thread::available_parallelism().map_or(0, usize::from).clamp(READ_THREADS, MAX_READ_THREADS);
         let pool = Pool::threads("store-read", readers).map_err(thread_error(path))?;
         let keeper = Pool::vital_thread("store-keep").map_err(thread_error(path))?;
-        let applier = Pool::vital_thread("store-apply").map_err(thread_error(path))?;
+        let applier = Pool::vital_thread(APPLY_THREAD).map_err(thread_error(path))?;
         let rewriter = Pool::threads("store-rewrite", 1).map_err(thread_error(path))?;
         let lane = Lane::thread().map_err(thread_error(path))?;
         let (root, is_alone) = (path.clone(), config.members().len() <= 1);

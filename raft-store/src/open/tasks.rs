@@ -10,11 +10,14 @@ use super::{Opening, Parts};
 use crate::background::checkpoints::Checkpoints;
 use crate::background::clearance::Clearance;
 use crate::background::comparison::Comparison;
+use crate::background::diagnosis::Diagnosis;
 use crate::background::fenced::Fenced;
 use crate::background::handshake::Meeting;
 use crate::background::reclaim::Reclaim;
 use crate::background::reencryption::Resealing;
 use crate::background::scrub::Scrub;
+use crate::background::succession::Succession;
+use crate::background::watchdog::Watchdog;
 use crate::background::{compaction, expiry, leadership, member_stats, membership, placement, stall};
 use crate::backup::{Archive, Archiver};
 use crate::cluster::bootstrap::{Formed, Forming};
@@ -23,6 +26,7 @@ use crate::cluster::election::heartbeat::Heartbeats;
 use crate::cluster::lessor;
 use crate::cluster::peer::checkpoint::arrival::Arrivals;
 use crate::cluster::peer::link::{Network, Purpose};
+use crate::cluster::peer::probe::Prober;
 use crate::cluster::peer::server::{self, Listening};
 use crate::cluster::peer::service::PeerService;
 use crate::cluster::rollback;
@@ -46,6 +50,7 @@ impl Parts {
             changer: self.changer.clone(),
             admission: self.admission.clone(),
             elections: self.elections.clone(),
+            prober: self.prober(),
             lessor: self.lessor.clone(),
             points: self.points.clone(),
             fence: self.fence.clone(),
@@ -132,7 +137,13 @@ impl Parts {
         };
         spawn("meeting", Box::pin(meeting.run()));
         let (members, metrics) = (self.members.clone(), self.metrics.clone());
-        let stall = stall::watch(leader.clone(), self.group.clone(), self.writer.clone(), metrics.clone());
+        let stall = stall::watch(
+            leader.clone(),
+            self.group.clone(),
+            self.writer.clone(),
+            self.elections.progress.clone(),
+            metrics.clone(),
+        );
         spawn("disk-stall", Box::pin(stall));
         spawn("figures", Box::pin(member_stats::run(members, metrics, clock.clone())));
         spawn("cluster", Box::pin(self.admission.clone().follow(scalars(), self.members.clone())));
@@ -170,7 +181,48 @@ impl Parts {
         let tending = membership::run(self.changer.clone());
         spawn("membership", Box::pin(tending));
         self.keep_sound(&opening.disks, spawn);
+        self.watch_progress(&opening.disks, spawn);
         spawn("placement", Box::pin(placement::run(leader, self.group.clone())));
+    }
+
+    fn prober(&self) -> Prober {
+        Prober {
+            routes: self.routes.clone(),
+            admission: self.admission.clone(),
+            elections: self.elections.clone(),
+            proposer: self.proposer.clone(),
+        }
+    }
+
+    fn watch_progress(&self, disks: &Disks, spawn: impl Fn(&str, BoxFuture<'static, ()>)) {
+        let watchdog = Watchdog {
+            elections: self.elections.clone(),
+            group: self.group.clone(),
+            proposer: self.proposer.clone(),
+            writer: self.writer.clone(),
+            metrics: self.metrics.clone(),
+            is_simulated: disks.simulated,
+            clock: self.clock.clone(),
+        };
+        spawn("watchdog", Box::pin(watchdog.run()));
+
+        let succession = Succession {
+            leader: self.leader.clone(),
+            group: self.group.clone(),
+            prober: self.prober(),
+            metrics: self.metrics.clone(),
+        };
+        spawn("succession", Box::pin(succession.run()));
+
+        let diagnosis = Diagnosis {
+            prober: self.prober(),
+            committer: self.committer.clone(),
+            readiness: self.readiness.clone(),
+            members: self.members.clone(),
+            metrics: self.metrics.clone(),
+            clock: self.clock.clone(),
+        };
+        spawn("diagnosis", Box::pin(diagnosis.run()));
     }
 
     fn keep_sound(&self, disks: &Disks, spawn: impl Fn(&str, BoxFuture<'static, ()>)) {

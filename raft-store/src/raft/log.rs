@@ -18,7 +18,7 @@ use crate::disk::{DiskError, envelope};
 use crate::pool::Pool;
 use crate::raft::{Entry, LogId, TypeConfig, Vote};
 use cache::Cache;
-pub(crate) use writer::Writer;
+pub(crate) use writer::{WRITER_THREAD, Writer};
 
 mod cache;
 

@@ -11,7 +11,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use quorate_env::Clock;
+use quorate_env::{Clock, Pause};
 
 use crate::disk::space_guard::Room;
 use crate::disk::{Batch, Checkpoint, DiskError, Family, StateDisk, View, envelope};
@@ -25,6 +25,7 @@ use crate::state::fence::Fence;
 
 /// One write of the state covers at most so many entries.
 const APPLY_ENTRIES: usize = 1024;
+pub(crate) const APPLY_THREAD: &str = "store-apply";
 pub(crate) const APPLIED_KEY: &[u8] = b"applied";
 
 /// What the state is the result of; written with it in one batch.
@@ -49,6 +50,7 @@ struct Shared {
     applied_index: tokio::sync::watch::Sender<u64>,
     /// Applies only, so that a long read never delays it.
     applier: Pool,
+    pause: Pause,
     pool: Pool,
     /// The last checkpoint made, until the next flush.
     kept: Mutex<Option<(SnapshotMeta, Checkpoint)>>,
@@ -111,6 +113,7 @@ impl StateMachine {
             applied: Mutex::new(applied),
             applied_index: tokio::sync::watch::Sender::new(index),
             applier,
+            pause: Pause::default(),
             pool,
             kept: Mutex::new(None),
             started: AtomicBool::new(false),
@@ -119,6 +122,11 @@ impl StateMachine {
             clock,
             path,
         })))
+    }
+
+    /// Lets a simulation hang the apply.
+    pub(crate) fn pause(&self) -> &Pause {
+        &self.0.pause
     }
 
     /// Follow the index of the last applied entry.
@@ -307,6 +315,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if items.is_empty() {
                 return Ok(());
             }
+            self.0.pause.passed().await;
             let shared = Arc::clone(&self.0);
             let applied = self.0.applier.run(move || shared.apply(items)).await;
             applied.map_err(closing)?.map_err(io::Error::other)?;

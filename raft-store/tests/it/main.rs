@@ -16,6 +16,7 @@ mod key_service;
 mod kill;
 mod membership;
 mod mvcc;
+mod partial_faults;
 mod rocks;
 mod sealing;
 mod single;

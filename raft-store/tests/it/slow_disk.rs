@@ -94,8 +94,7 @@ async fn members_whose_disks_all_stall_do_not_pass_leadership_round() {
         written.unwrap();
     }
     let changes = group.stores["a"].leadership().borrow().term - term;
-    // Each of the others may be asked once, before it is known that its disk is no better.
-    assert!(changes <= 2, "{changes} elections in a minute");
+    assert_eq!(changes, 0, "elections in a minute");
     all_agree(&group).await;
     group.close().await;
 }

@@ -112,7 +112,13 @@ impl Campaign {
                 attempts.graces += 1;
                 attempts.not_before = now + limits.heartbeat * GRACE_HEARTBEATS;
             }
-            let due = due.max(attempts.not_before);
+            // A member that has failed lately lets the others win first.
+            let handicap = if self.elections.progress.findings().is_avoided {
+                limits.spread + limits.round
+            } else {
+                Duration::ZERO
+            };
+            let due = (due + handicap).max(attempts.not_before);
             match self.electorate() {
                 None => next = now + TICK.max(limits.lease / 2),
                 Some(membership) if now >= due && !holds => {

@@ -39,8 +39,8 @@ pub(crate) struct Heartbeats {
     pub(crate) admission: Arc<Admission>,
 }
 
-/// The member, and whether it follows; `None` without an answer.
-type Answer = (MemberId, Option<bool>);
+/// The member, and its answer if one came.
+type Answer = (MemberId, Option<proto::AppendResponse>);
 
 impl Heartbeats {
     /// Ends with openraft.
@@ -54,6 +54,7 @@ impl Heartbeats {
             if let Some(vote) = leads {
                 self.lead(vote).await;
                 self.elections.lease.lock().step_down();
+                self.elections.unserved.lock().clear();
             }
             if server.changed().await.is_err() {
                 return;
@@ -72,12 +73,14 @@ impl Heartbeats {
             tokio::select! {
                 biased;
                 () = clock.sleep_until(next) => {}
-                Some(answer) = in_flight.next() => {
-                    match answer {
-                        (member, Some(true)) => drop(answered.insert(member, clock.now())),
+                Some((member, answer)) = in_flight.next() => {
+                    let answer: Option<proto::AppendResponse> = answer;
+                    self.note_unserved(member, answer.is_some_and(|answer| answer.unserved));
+                    match answer.map(|answer| answer.refused) {
+                        Some(None) => drop(answered.insert(member, clock.now())),
                         // openraft has to see the higher vote itself.
-                        (_, Some(false)) => next_commit = clock.now(),
-                        (_, None) => {}
+                        Some(Some(_)) => next_commit = clock.now(),
+                        None => {}
                     }
                     continue;
                 }
@@ -110,6 +113,15 @@ impl Heartbeats {
         }
     }
 
+    fn note_unserved(&self, member: MemberId, is_unserved: bool) {
+        let mut unserved = self.elections.unserved.lock();
+        if is_unserved {
+            unserved.insert(member);
+        } else {
+            unserved.remove(&member);
+        }
+    }
+
     /// Asks openraft's core itself: a leader whose core hangs must not look alive.
     async fn membership_under(&self, vote: Vote) -> Option<Arc<StoredMembership>> {
         let current = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
@@ -137,8 +149,6 @@ impl Heartbeats {
         });
         let limit = self.elections.timing.stretch(ANSWER_LIMIT.max(self.elections.timers.election()));
         let limit = limit.min(interval * MAX_IN_FLIGHT);
-        Some(Box::pin(async move {
-            (member, link.append_one(request, limit).await.ok().map(|answer| answer.refused.is_none()))
-        }))
+        Some(Box::pin(async move { (member, link.append_one(request, limit).await.ok()) }))
     }
 }

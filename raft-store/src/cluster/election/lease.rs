@@ -99,6 +99,11 @@ impl Lease {
         self.leading == Some(false)
     }
 
+    /// When this member last sent heartbeats, if it leads with a quorum.
+    pub(super) fn led_at(&self) -> Option<Instant> {
+        (self.leading == Some(true)).then_some(self.since)
+    }
+
     /// Whether a leader is at work as far as this member knows.
     pub(super) fn holds(&self, now: Instant, limits: &Limits) -> bool {
         self.leading == Some(true) || (self.waived.is_none() && self.heard.is_some_and(|at| now < at + limits.lease))

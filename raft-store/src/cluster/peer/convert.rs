@@ -84,12 +84,12 @@ fn read_entry(entry: proto::Entry) -> Result<Entry, Malformed> {
 pub(crate) fn appended(result: StreamAppendResult<TypeConfig>) -> proto::AppendResponse {
     use proto::append_response::Refused;
     match result {
-        Ok(last) => proto::AppendResponse { last: last.map(log_id), refused: None },
+        Ok(last) => proto::AppendResponse { last: last.map(log_id), refused: None, unserved: false },
         Err(StreamAppendError::Conflict(at)) => {
-            proto::AppendResponse { last: None, refused: Some(Refused::Conflict(log_id(at))) }
+            proto::AppendResponse { last: None, refused: Some(Refused::Conflict(log_id(at))), unserved: false }
         }
         Err(StreamAppendError::HigherVote(higher)) => {
-            proto::AppendResponse { last: None, refused: Some(Refused::Higher(vote(&higher))) }
+            proto::AppendResponse { last: None, refused: Some(Refused::Higher(vote(&higher))), unserved: false }
         }
     }
 }

@@ -257,7 +257,8 @@ macro_rules! call {
                 limited(clock, $limit, async { Ok(client.$method(request).await?.into_inner()) }).await
             }
             Way::Simulated { network, from, to } => {
-                let trip = network.trip(from, to, &clock)?;
+                let mut trip = network.trip(from, to, &clock)?;
+                trip.is_large = matches!(stringify!($method), "commit" | "echo");
                 let call = async move {
                     let first =
                         if trip.there().await? { Some(trip.member.$method(request.clone()).await.ok()) } else { None };
@@ -483,6 +484,22 @@ impl Link {
         limit: Duration,
     ) -> Result<proto::ChangeMemberResponse, Failure> {
         call!(self, limit, change_member, request)
+    }
+
+    pub(crate) async fn echo(
+        &mut self,
+        request: proto::EchoMessage,
+        limit: Duration,
+    ) -> Result<proto::EchoMessage, Failure> {
+        call!(self, limit, echo, request)
+    }
+
+    pub(crate) async fn fitness(
+        &mut self,
+        request: proto::FitnessRequest,
+        limit: Duration,
+    ) -> Result<proto::FitnessResponse, Failure> {
+        call!(self, limit, fitness, request)
     }
 
     pub(crate) async fn meet(&mut self, request: proto::Member, limit: Duration) -> Result<proto::Meeting, Failure> {

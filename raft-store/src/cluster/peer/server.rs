@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{BoxStream, select_all};
 use quorate_env::Clock;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
@@ -17,6 +18,8 @@ use super::proto::peer_server::{Peer, PeerServer};
 use super::service::PeerService;
 use super::tls::{self, PeerTls};
 use crate::error::OpenError;
+
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// Listeners and how to speak on them; bound before anything else, so that a used port is told at once.
 pub(crate) struct Listening {
@@ -54,6 +57,9 @@ pub(crate) async fn serve(
         .initial_connection_window_size(WINDOW_BYTES)
         .add_service(service);
     let incoming = select_all(listening.listeners.into_iter().map(incoming));
+    let pacing = clock.clone();
+    let incoming =
+        incoming.filter_map(move |accepted| skip_failure(accepted, pacing.clone())).map(Ok::<_, std::io::Error>);
     let served = match listening.tls {
         Some(tls) => server.serve_with_incoming_shutdown(tls::accepted(incoming, tls, clock), stop).await,
         None => server.serve_with_incoming_shutdown(incoming, stop).await,
@@ -61,6 +67,15 @@ pub(crate) async fn serve(
     if let Err(error) = served {
         tracing::error!(error = chain(&error), "the peer server exited");
     }
+}
+
+/// Without free file descriptors, `accept` fails at once and for as long as they lack, which would occupy the Raft thread.
+async fn skip_failure(accepted: std::io::Result<TcpStream>, clock: Clock) -> Option<TcpStream> {
+    if let Err(error) = &accepted {
+        tracing::debug!(%error, "cannot accept a member's connection");
+        clock.sleep(ACCEPT_RETRY).await;
+    }
+    accepted.ok()
 }
 
 /// Every link of an error's chain: the outer text alone often names no cause.
@@ -168,6 +183,17 @@ impl Peer for Grpc {
         self.0.change_member(request.into_inner()).await.map(Response::new)
     }
 
+    async fn echo(&self, request: Request<proto::EchoMessage>) -> Result<Response<proto::EchoMessage>, Status> {
+        self.0.echo(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn fitness(
+        &self,
+        request: Request<proto::FitnessRequest>,
+    ) -> Result<Response<proto::FitnessResponse>, Status> {
+        self.0.fitness(request.into_inner()).await.map(Response::new)
+    }
+
     async fn meet(&self, request: Request<proto::Member>) -> Result<Response<proto::Meeting>, Status> {
         self.0.meet(request.into_inner()).await.map(Response::new)
     }
@@ -182,7 +208,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut accepted = incoming(listener);
-        let _client = tokio::net::TcpStream::connect(address).await.unwrap();
+        let _client = TcpStream::connect(address).await.unwrap();
         assert!(accepted.next().await.unwrap().unwrap().nodelay().unwrap());
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -15,6 +16,7 @@ use super::checkpoint::Place;
 use super::checkpoint::arrival::Arrivals;
 use super::convert::{self, Malformed};
 use super::link::MAX_ANSWER_BYTES;
+use super::probe::Prober;
 use super::proto;
 use crate::cluster::bootstrap::member_id;
 use crate::cluster::election::Elections;
@@ -50,6 +52,7 @@ pub(crate) struct PeerService {
     pub(crate) changer: Changer,
     pub(crate) admission: Arc<Admission>,
     pub(crate) elections: Arc<Elections>,
+    pub(crate) prober: Prober,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) points: Arc<Mutex<Points>>,
     pub(crate) fence: Fence,
@@ -84,7 +87,8 @@ impl PeerService {
         self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
         self.elections.acknowledged.check_append(&request)?;
         if self.elections.hear(&request) && request.keepalive {
-            return Ok(proto::AppendResponse::default());
+            let unserved = self.elections.progress.findings().is_unserved;
+            return Ok(proto::AppendResponse { unserved, ..proto::AppendResponse::default() });
         }
         let request = convert::read_append(request)?;
         let previous = request.prev_log_id;
@@ -165,6 +169,17 @@ impl PeerService {
         let request = convert::read_transfer(request)?;
         let answer = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(convert::transferred(&answer))
+    }
+
+    #[expect(clippy::unused_async, reason = "as all calls of a member are")]
+    pub(crate) async fn echo(&self, request: proto::EchoMessage) -> Result<proto::EchoMessage, Status> {
+        self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
+        Ok(request)
+    }
+
+    pub(crate) async fn fitness(&self, request: proto::FitnessRequest) -> Result<proto::FitnessResponse, Status> {
+        self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
+        Ok(self.prober.fitness(Duration::from_millis(request.limit_ms)).await)
     }
 
     /// Receive a checkpoint beside the state, verify it, then let the library put it in place.

@@ -32,6 +32,27 @@ pub struct LinkFaults {
     pub doubled: u64,
 }
 
+/// A fault that leaves a member's process and Raft thread running.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartialFault {
+    /// Connections to it are dropped; its own work.
+    Inbound,
+    /// Its own connections are dropped; those to it work.
+    Outbound,
+    /// Entries, checkpoints, forwarded writes and probes are dropped, in both directions.
+    LargeMessages,
+    /// It proposes nothing, until it restarts.
+    BlockedRuntime,
+    /// It applies nothing, until it restarts.
+    HungApply,
+}
+
+impl PartialFault {
+    pub const ALL: [Self; 5] =
+        [Self::Inbound, Self::Outbound, Self::LargeMessages, Self::BlockedRuntime, Self::HungApply];
+}
+
 /// What has happened on the way from one member to another so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -46,6 +67,18 @@ pub struct Tally {
 struct Host {
     service: Arc<PeerService>,
     pause: Option<Pause>,
+}
+
+impl Host {
+    fn impair(&self, fault: Option<PartialFault>) {
+        let stages = [
+            (PartialFault::BlockedRuntime, &self.service.elections.progress.runtime_pause),
+            (PartialFault::HungApply, self.service.machine.pause()),
+        ];
+        for (stopped_by, pause) in stages {
+            if fault == Some(stopped_by) { pause.stop() } else { pause.go_on() }
+        }
+    }
 }
 
 /// The links between members of one process. Clones share them; addresses are whatever the members are given.
@@ -63,6 +96,9 @@ struct Links {
     closed: BTreeMap<String, broadcast::Sender<String>>,
     /// The least time that a message takes, by sender and receiver.
     distances: BTreeMap<(String, String), Duration>,
+    impaired: BTreeMap<String, PartialFault>,
+    /// Answers to these members wait.
+    holding: BTreeSet<String>,
     usual: LinkFaults,
     faults: BTreeMap<(String, String), LinkFaults>,
     random: Option<Random>,
@@ -106,11 +142,33 @@ impl SimulatedNetwork {
         self.0.lock().faults.remove(&(from.to_owned(), to.to_owned()));
     }
 
+    /// Gives the member at `address` this fault in place of its last one.
+    #[doc(hidden)]
+    pub fn impair(&self, address: &str, fault: Option<PartialFault>) {
+        let mut links = self.0.lock();
+        links.impaired.remove(address);
+        links.impaired.extend(fault.map(|fault| (address.to_owned(), fault)));
+        if let Some(host) = links.members.get(address) {
+            host.impair(fault);
+        }
+    }
+
+    /// While they are held, the answers to a member's calls and streams wait in order, as in its sockets.
+    #[doc(hidden)]
+    pub fn hold_answers(&self, address: &str, held: bool) {
+        let mut links = self.0.lock();
+        links.holding.remove(address);
+        links.holding.extend(held.then(|| address.to_owned()));
+    }
+
     /// Restore all links.
     pub fn heal(&self) {
         let mut links = self.0.lock();
         links.isolated.clear();
         links.faults.clear();
+        links.impaired.clear();
+        links.holding.clear();
+        links.members.values().for_each(|host| host.impair(None));
     }
 
     pub fn tally(&self, from: &str, to: &str) -> Tally {
@@ -126,7 +184,7 @@ impl SimulatedNetwork {
     /// does while it ends.
     pub fn unplug(&self, address: &str) {
         let mut links = self.0.lock();
-        links.members.remove(address);
+        links.remove(address);
         links.unplugged.insert(address.to_owned());
     }
 
@@ -182,7 +240,7 @@ impl SimulatedNetwork {
     }
 
     pub(crate) fn leave(&self, address: &str) {
-        self.0.lock().members.remove(address);
+        self.0.lock().remove(address);
         self.reset(address);
     }
 
@@ -196,11 +254,25 @@ impl SimulatedNetwork {
     pub(crate) fn trip(&self, from: &str, to: &str, clock: &Clock) -> Result<Trip, Failure> {
         let Host { service: member, pause } = self.0.lock().reach(from, to)?;
         let (network, from, to) = (self.clone(), from.to_owned(), to.to_owned());
-        Ok(Trip { network, from, to, member, pause, clock: clock.clone() })
+        Ok(Trip { network, from, to, member, pause, is_large: true, clock: clock.clone() })
     }
 }
 
 impl Links {
+    /// A stopped task could not end.
+    fn remove(&mut self, address: &str) {
+        if let Some(host) = self.members.remove(address) {
+            host.impair(None);
+        }
+    }
+
+    fn drops(&self, trip: &Trip) -> bool {
+        let has = |address: &str, fault| self.impaired.get(address) == Some(&fault);
+        let is_narrow = has(&trip.from, PartialFault::LargeMessages) || has(&trip.to, PartialFault::LargeMessages);
+
+        has(&trip.from, PartialFault::Outbound) || has(&trip.to, PartialFault::Inbound) || (trip.is_large && is_narrow)
+    }
+
     fn is_open(&self, from: &str, to: &str) -> bool {
         let is_cut = self.faults.get(&(from.to_owned(), to.to_owned())).is_some_and(|faults| faults.cut);
         !is_cut && !self.isolated.contains(from) && !self.isolated.contains(to)
@@ -217,11 +289,11 @@ impl Links {
         self.members.get(to).cloned().ok_or_else(|| Failure::unreachable("nobody listens"))
     }
 
-    fn decide(&mut self, from: &str, to: &str) -> Fate {
+    fn decide(&mut self, trip: &Trip, from: &str, to: &str) -> Fate {
         let way = (from.to_owned(), to.to_owned());
         let faults = self.faults.get(&way).copied().unwrap_or(self.usual);
         let draw = |below: u64| self.random.as_ref().map_or(below, |random| random.below(below));
-        let fate = if faults.cut {
+        let fate = if faults.cut || self.drops(trip) {
             Fate::Stopped
         } else if faults.lost > 0 && draw(1000) < faults.lost {
             Fate::Lost
@@ -252,6 +324,8 @@ pub(crate) struct Trip {
     from: String,
     to: String,
     pub(crate) member: Arc<PeerService>,
+    /// Whether its messages can exceed one packet, as those of all streams can.
+    pub(crate) is_large: bool,
     pause: Option<Pause>,
     clock: Clock,
 }
@@ -264,11 +338,19 @@ impl Trip {
 
     /// Bring the answer back, unless who gives it has died.
     pub(crate) async fn back(&self) -> Result<(), Failure> {
-        self.carry(&self.to, &self.from).await.map(drop)
+        self.carry(&self.to, &self.from).await?;
+        self.released().await;
+        Ok(())
+    }
+
+    async fn released(&self) {
+        while self.network.0.lock().holding.contains(&self.from) {
+            self.clock.sleep(LOOK).await;
+        }
     }
 
     async fn carry(&self, from: &str, to: &str) -> Result<bool, Failure> {
-        let fate = self.network.0.lock().decide(from, to);
+        let fate = self.network.0.lock().decide(self, from, to);
         let Fate::Arrives { after, twice } = fate else { return std::future::pending().await };
         self.wait(after).await;
         self.is_there()?;
@@ -281,14 +363,16 @@ impl Trip {
     }
 
     pub(crate) async fn stream_back(&self) -> Result<(), Failure> {
-        self.deliver(&self.to, &self.from).await
+        self.deliver(&self.to, &self.from).await?;
+        self.released().await;
+        Ok(())
     }
 
     async fn deliver(&self, from: &str, to: &str) -> Result<(), Failure> {
         let begun = self.clock.now();
         loop {
             self.is_there()?;
-            let fate = self.network.0.lock().decide(from, to);
+            let fate = self.network.0.lock().decide(self, from, to);
             match fate {
                 Fate::Arrives { after, .. } => {
                     self.wait(after).await;

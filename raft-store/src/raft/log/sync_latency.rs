@@ -6,7 +6,7 @@ use quorate_env::clock::Instant;
 
 /// A write that takes so many times what is usual has stalled …
 const STALL_FACTOR: u32 = 20;
-/// … but not before this: disks pause by themselves, and a change of leaders costs a moment, too.
+/// … but not before this: disks pause by themselves.
 const SHORTEST_STALL: Duration = Duration::from_secs(1);
 /// However slow a disk usually is.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
@@ -53,10 +53,6 @@ impl Pace {
     fn limit(&self) -> Duration {
         (self.usual * STALL_FACTOR).clamp(SHORTEST_STALL, LONGEST_WAIT)
     }
-
-    pub(super) fn is_stalled(&self, now: Instant) -> bool {
-        self.began.is_some_and(|began| now.saturating_duration_since(began) > self.limit())
-    }
 }
 
 #[cfg(test)]
@@ -79,11 +75,8 @@ mod tests {
     async fn what_is_a_stall_depends_on_what_is_usual() {
         let start = quorate_env::Clock::real().now();
         for (usual, patience) in [(MS, 1000 * MS), (100 * MS, 2000 * MS), (900 * MS, 5000 * MS)] {
-            let mut pace = used_to(usual, start);
-            assert!(!pace.is_stalled(start + 60_000 * MS), "nothing runs");
-            pace.begin(start);
-            assert!(!pace.is_stalled(start + patience * 9 / 10), "{usual:?}");
-            assert!(pace.is_stalled(start + patience * 11 / 10), "{usual:?}");
+            let limit = used_to(usual, start).limit();
+            assert!((patience * 9 / 10..patience * 11 / 10).contains(&limit), "{usual:?}");
         }
     }
 
@@ -93,8 +86,7 @@ mod tests {
         let mut pace = used_to(MS, start);
         pace.begin(start);
         pace.end(start + 600_000 * MS);
-        pace.begin(start);
-        assert!(pace.is_stalled(start + 1100 * MS));
+        assert_eq!(pace.limit(), SHORTEST_STALL);
     }
 
     #[tokio::test(start_paused = true)]

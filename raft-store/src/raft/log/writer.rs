@@ -20,6 +20,7 @@ use crate::disk::space_guard::RETRY_FULL;
 use crate::metrics::Metrics;
 use crate::raft::{Entry, TypeConfig};
 
+pub(crate) const WRITER_THREAD: &str = "log-writer";
 /// One synced write takes at most about so many bytes.
 const GROUP_BYTES: usize = 4 << 20;
 /// Between two looks at whether a simulated disk answers again.
@@ -42,6 +43,8 @@ pub(crate) struct WriterShared {
     removed_from: AtomicU64,
     /// Bytes of entries written since the last reset: what a restart would have to replay.
     unflushed_bytes: AtomicU64,
+    queued_jobs: AtomicU64,
+    completed_jobs: AtomicU64,
     full: AtomicBool,
     pace: Mutex<Pace>,
     ended: CancellationToken,
@@ -70,6 +73,8 @@ impl Writer {
             flushed: AtomicU64::new(0),
             removed_from: AtomicU64::new(u64::MAX),
             unflushed_bytes: AtomicU64::new(0),
+            queued_jobs: AtomicU64::new(0),
+            completed_jobs: AtomicU64::new(0),
             full: AtomicBool::new(false),
             pace: Mutex::default(),
             ended: CancellationToken::new(),
@@ -94,9 +99,13 @@ impl Writer {
         self.0.full.load(Ordering::Acquire)
     }
 
-    /// The write that runs takes far longer than is usual.
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.0.pace.lock().is_stalled(self.0.clock.now())
+    pub(crate) fn has_work(&self) -> bool {
+        self.0.queued_jobs.load(Ordering::Relaxed) > self.completed()
+    }
+
+    /// Grows with each synced write.
+    pub(crate) fn completed(&self) -> u64 {
+        self.0.completed_jobs.load(Ordering::Relaxed)
     }
 
     /// The usual time of a synced write, or that of the last one if it took longer.
@@ -152,6 +161,7 @@ impl Writer {
                 return;
             }
             queue.jobs.push_back(job);
+            self.0.queued_jobs.fetch_add(1, Ordering::Relaxed);
         }
         self.0.thread_wake.notify_one();
         self.0.task_wake.notify_one();
@@ -343,6 +353,7 @@ impl WriterShared {
     }
 
     fn finish(&self, jobs: Vec<Job>) {
+        self.completed_jobs.fetch_add(jobs.len() as u64, Ordering::Relaxed);
         for job in jobs {
             match &job {
                 Job::Append(entries, _) => {

@@ -1,0 +1,157 @@
+//! Which members complete no work, and why; and what the virtual IP needs from the store.
+
+use std::collections::BTreeMap;
+
+use super::Store;
+use crate::cluster::peer::proto;
+use crate::status::{MemberId, VirtualIpReport};
+
+impl Store {
+    /// Why clients should prefer another member. It may still serve reads: see [`Store::is_ready`].
+    #[doc(hidden)]
+    pub fn problem(&self) -> Option<String> {
+        self.0.readiness.problem()?;
+        self.problems().remove(&self.0.id)
+    }
+
+    /// The same for each live member that has one.
+    #[doc(hidden)]
+    pub fn problems(&self) -> BTreeMap<MemberId, String> {
+        let members = self.live_members();
+        let paths = broken_paths(&members);
+
+        let describe = |member: &proto::Member| {
+            // Earlier releases give no reason.
+            let reason = if member.problem.is_empty() { "it is behind a quorum" } else { &member.problem };
+            let own_paths = paths.iter().filter(|path| [&path.from, &path.to].contains(&&member.name));
+            let parts: Vec<String> =
+                [reason.to_owned()].into_iter().chain(own_paths.map(ToString::to_string)).collect();
+            (member.id, parts.join("; "))
+        };
+        members.iter().filter(|member| member.unready).map(describe).collect()
+    }
+
+    /// One line for each member that is not ready, for each other broken path, and for a virtual IP that no member holds.
+    #[doc(hidden)]
+    pub fn health_warnings(&self) -> Vec<String> {
+        let members = self.live_members();
+        let problems = self.problems();
+        let unready = members.iter().filter_map(|member| {
+            problems.get(&member.id).map(|problem| format!("member {} is not ready: {problem}", member.name))
+        });
+        let ready: Vec<proto::Member> = members.iter().filter(|member| !member.unready).cloned().collect();
+
+        let paths = broken_paths(&ready).into_iter().map(|path| path.to_string());
+        unready.chain(paths).chain(virtual_ip_warnings(&members, self.0.leader.now().leader)).collect()
+    }
+
+    /// Whether this member leads, a quorum answers it, and it serves requests.
+    #[doc(hidden)]
+    pub fn is_serving_leader(&self) -> bool {
+        self.0.leader.is_self() && self.0.elections.leads_with_quorum() && self.is_ready()
+    }
+
+    /// While there is a reason, a member without one leads instead, if any can.
+    #[doc(hidden)]
+    pub fn decline_leadership(&self, reason: Option<String>) {
+        *self.0.elections.progress.declined.lock() = reason;
+    }
+
+    /// The other members get the report with the next handshake.
+    #[doc(hidden)]
+    pub fn set_virtual_ip(&self, report: VirtualIpReport) {
+        self.0.metrics.virtual_ip_held.with_label_values(&[&report.address]).set(report.held.into());
+        self.0.members.update_own(|own| own.virtual_ip = Some(report.into()));
+    }
+
+    /// The reports of this member and the other live ones, by member name.
+    #[doc(hidden)]
+    pub fn virtual_ips(&self) -> Vec<(String, VirtualIpReport)> {
+        self.live_members().into_iter().filter_map(|member| Some((member.name, member.virtual_ip?.into()))).collect()
+    }
+
+    pub(super) fn live_members(&self) -> Vec<proto::Member> {
+        let problem = self.0.readiness.problem();
+        let own = proto::Member {
+            unready: problem.is_some(),
+            problem: problem.unwrap_or_default().to_owned(),
+            applied: self.0.machine.applied_index(),
+            ..self.0.members.own()
+        };
+
+        let mut members = self.0.members.alive();
+        members.push(own);
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        members
+    }
+
+    /// Each member reports on all that it hears of, since the faulty one may not be scraped any more.
+    pub(super) fn update_health_metrics(&self) {
+        let metrics = &self.0.metrics;
+        let members = self.live_members();
+
+        metrics.member_ready.reset();
+        for member in &members {
+            metrics.member_ready.with_label_values(&[&member.name]).set((!member.unready && !member.fenced).into());
+        }
+        metrics.broken_paths.reset();
+        for path in broken_paths(&members) {
+            metrics.broken_paths.with_label_values(&[&path.from, &path.to]).set(1);
+        }
+    }
+}
+
+/// Calls from one live member to another fail.
+struct BrokenPath {
+    from: String,
+    to: String,
+    address: String,
+    /// Small messages still pass on the open connections.
+    is_partial: bool,
+}
+
+impl std::fmt::Display for BrokenPath {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { from, to, address, is_partial } = self;
+        if *is_partial {
+            write!(f, "new connections or large packets from {from} to {to} at {address} fail (check the MTU)")
+        } else {
+            write!(f, "connections from {from} to {to} at {address} fail (check firewalls and routes)")
+        }
+    }
+}
+
+fn broken_paths(members: &[proto::Member]) -> Vec<BrokenPath> {
+    let pairs = members.iter().flat_map(|from| members.iter().map(move |to| (from, to)));
+    let broken = pairs.filter(|(from, to)| from.unreachable.contains(&to.id) || from.failed_probes.contains(&to.id));
+
+    let path = |(from, to): (&proto::Member, &proto::Member)| BrokenPath {
+        from: from.name.clone(),
+        to: to.name.clone(),
+        address: to.peer_address.clone(),
+        is_partial: !from.unreachable.contains(&to.id),
+    };
+    broken.map(path).collect()
+}
+
+fn virtual_ip_warnings(members: &[proto::Member], leader: Option<MemberId>) -> Vec<String> {
+    let reports = || members.iter().filter_map(|member| Some((&member.name, member.virtual_ip.as_ref()?)));
+    let Some((_, first)) = reports().next() else { return Vec::new() };
+    let address = &first.address;
+
+    let mut warnings = Vec::new();
+    if !reports().any(|(_, report)| report.held) {
+        let silent_leader = members.iter().find(|member| Some(member.id) == leader && member.virtual_ip.is_none());
+        warnings.push(match silent_leader {
+            Some(proto::Member { name, .. }) => format!(
+                "no member reports holding the virtual IP {address}: the leader {name} has no --virtual-ip, or runs an \
+                 earlier release"
+            ),
+            None => format!("no member holds the virtual IP {address}"),
+        });
+    }
+    for (name, report) in reports().filter(|(_, report)| !report.problem.is_empty()) {
+        warnings.push(format!("member {name} cannot hold the virtual IP {}: {}", report.address, report.problem));
+    }
+    warnings
+}
