@@ -16,6 +16,7 @@
 mod archiver;
 pub(crate) mod digest;
 mod error;
+mod etcd_commands;
 mod excerpt;
 mod exchange;
 mod file;

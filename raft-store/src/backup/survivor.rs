@@ -14,13 +14,14 @@ use quorate_env::Random;
 use super::file::CHECKSUM_BYTES;
 use super::restore::{self, Restore, Restored};
 use super::save::{self, Contents};
-use super::{BackupError, Landing, Summary, tail};
+use super::{BackupError, Landing, Summary, etcd_commands, tail};
 use crate::cluster::rollback;
 use crate::disk::directory::{self, Lock};
 use crate::disk::log::{LogDisk, RocksLog};
 use crate::disk::rocks_state::RocksState;
 use crate::disk::{CheckpointDirectory, DiskError, Family, StateDisk, View};
 use crate::error::OpenError;
+use crate::proto::etcd::quorate::etcd::v1 as etcd;
 use crate::raft::machine;
 use crate::raft::sealed_disks::SealedDisks;
 use crate::state::encryption::{Sealing, Seals};
@@ -116,6 +117,12 @@ impl Survivor {
     /// Whether a restore or a recovery made the directory.
     pub fn was_restored(&self) -> Result<bool, BackupError> {
         Ok(directory::restored(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))? != 0)
+    }
+
+    /// Every command of the etcd API in the log, without resent copies. `None` if the log was truncated.
+    #[doc(hidden)]
+    pub fn etcd_commands(&self) -> Result<Option<Vec<etcd::Command>>, BackupError> {
+        Ok(etcd_commands::read(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))?)
     }
 
     /// Write a snapshot.
