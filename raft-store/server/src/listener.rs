@@ -32,6 +32,8 @@ const MAX_CONNECTIONS: usize = 16_384;
 const UNAUTHENTICATED_BYTES: usize = 64 << 20;
 /// The longest head of HTTP/1.1, and what such a connection is charged for it.
 const HEAD_BYTES: usize = 64 << 10;
+/// A connection outlives its client certificate by at most this long.
+const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 /// Between two log lines about the limit of connections.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Streams that a client may have open on one connection; etcd has no bound, and its clients put all on one.
@@ -226,10 +228,28 @@ async fn connection(
                 Some(user) => front.of_client(&user),
                 None => front,
             };
-            speak(stream, client, front, scope).await;
+            let expiry = certificate_expiry(stream.get_ref().1);
+            tokio::select! {
+                () = speak(stream, client, front, scope) => {}
+                () = expired(expiry, &clock) => tracing::info!(%address, "closing a connection whose certificate has expired"),
+            }
         }
         Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
         Err(_elapsed) => tracing::debug!(%address, "TLS handshake took too long"),
+    }
+}
+
+/// The last second in which the client's certificate is valid, if it has presented one.
+fn certificate_expiry(connection: &rustls::ServerConnection) -> Option<i64> {
+    let (_rest, leaf) = X509Certificate::from_der(connection.peer_certificates()?.first()?).ok()?;
+    Some(leaf.validity().not_after.timestamp())
+}
+
+/// Polls the wall clock, since that may step.
+async fn expired(expiry: Option<i64>, clock: &Clock) {
+    let Some(expiry) = expiry else { return std::future::pending().await };
+    while clock.wall().as_second() <= expiry {
+        clock.sleep(EXPIRY_CHECK).await;
     }
 }
 

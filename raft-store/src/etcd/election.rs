@@ -146,6 +146,12 @@ impl Election for Etcd {
         let observer = Observer { etcd, name, asker, watcher: None, leader: None, told };
         let stream = futures::stream::try_unfold(observer, |mut observer| async move {
             let told = observer.next().await?;
+
+            // By name: a quiet election outlasts the idle period of a token.
+            let user = observer.etcd.of_client(&observer.asker);
+            let prefix = below(&observer.name);
+            let no_token = tonic::metadata::MetadataMap::new();
+            user.judge(&no_token, move |_view, rights| Ok(rights.read(&prefix, &prefix_end(&prefix))?)).await?;
             Ok(told.map(|told| (told, observer)))
         });
         let closed = self.0.scope.token().cancelled_owned();

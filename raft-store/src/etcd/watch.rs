@@ -8,12 +8,13 @@ mod progress;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::proto::etcdserverpb::watch_request::RequestUnion;
 use super::proto::etcdserverpb::watch_server::Watch;
@@ -35,6 +36,8 @@ const QUEUED_ANSWERS: usize = 64;
 const MAX_WATCHES: usize = 10_000;
 /// Between two looks at whether there is still a leader, for streams that require one.
 const LOOK_FOR_LEADER: Duration = Duration::from_secs(1);
+/// Between two checks of a stream's credentials and permissions. Each counts as a use of its token.
+const REVALIDATE_EVERY: Duration = Duration::from_secs(2);
 /// The number of a watch that was not made, and of answers that concern all of a stream.
 const NO_WATCH: i64 = -1;
 
@@ -61,8 +64,14 @@ struct Stream {
     /// Says who asks.
     metadata: MetadataMap,
     answers: Answers,
-    watches: BTreeMap<i64, mpsc::Sender<Control>>,
+    watches: BTreeMap<i64, OpenWatch>,
     next_id: i64,
+}
+
+struct OpenWatch {
+    control: mpsc::Sender<Control>,
+    /// The key and the range's end, as requested.
+    keys: [Bytes; 2],
 }
 
 /// Why a watch was not made.
@@ -80,12 +89,24 @@ impl Stream {
         let mut telling = None;
         // Requests must not put it off: an API server asks for progress ten times a second.
         let mut look_at = clock.now() + LOOK_FOR_LEADER;
+        let mut revalidate_at = clock.now() + REVALIDATE_EVERY;
         loop {
             let request = tokio::select! {
                 request = requests.next(), if asks => request,
                 () = self.answers.closed() => return,
                 () = progress::told(&mut telling) => {
                     telling = None;
+                    continue;
+                }
+                () = clock.sleep_until(revalidate_at) => {
+                    revalidate_at = clock.now() + REVALIDATE_EVERY;
+                    if let Some(refusal) = self.revocation().await {
+                        // The watches stop when their last control is dropped.
+                        drop(telling);
+                        self.watches.clear();
+                        self.end(refusal).await;
+                        return;
+                    }
                     continue;
                 }
                 () = clock.sleep_until(look_at), if requires_leader => {
@@ -127,6 +148,23 @@ impl Stream {
         }
     }
 
+    /// Why the client may no longer have its open watches. A store that cannot be read revokes nothing.
+    async fn revocation(&self) -> Option<Status> {
+        if !self.etcd.asks_users() || self.watches.is_empty() {
+            return None;
+        }
+
+        let open = self.watches.values().filter(|watch| !watch.control.is_closed());
+        let ranges: Vec<[Bytes; 2]> = open.map(|watch| watch.keys.clone()).collect();
+        let may_read = move |_: &dyn View, rights: &Rights| {
+            Ok(ranges.iter().try_for_each(|[key, range_end]| rights.read(key, range_end))?)
+        };
+
+        let refusal = self.etcd.judge(&self.metadata, may_read).await.err()?;
+        matches!(refusal.code(), Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument)
+            .then_some(refusal)
+    }
+
     async fn end(&self, status: Status) {
         // Whoever reads no more does not need to know.
         self.answers.send(Err(status)).await.ok();
@@ -138,7 +176,7 @@ impl Stream {
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
         // Watches that ended by themselves free their numbers.
-        self.watches.retain(|_, control| !control.is_closed());
+        self.watches.retain(|_, watch| !watch.control.is_closed());
         let head = self.etcd.head();
         if request.start_revision < 0 {
             return self.send(answers::refused(self.etcd.header(head), status::COMPACTED.text().to_owned())).await;
@@ -152,6 +190,7 @@ impl Stream {
             let reason = status::as_text(&refused);
             return self.send(answers::refused(self.etcd.header(head), reason)).await;
         }
+        let keys = [request.key.clone(), request.range_end.clone()];
         let made = match self.number(request.watch_id) {
             Ok(id) => self.make(id, request, head).await.map(|watch| (id, watch)),
             Err(refused) => Err(refused),
@@ -160,7 +199,7 @@ impl Stream {
             Ok((id, watch)) => {
                 self.send(answers::created(self.etcd.header(head), id)).await?;
                 let (control, controlled) = mpsc::channel(1);
-                self.watches.insert(id, control);
+                self.watches.insert(id, OpenWatch { control, keys });
                 let run = watch.run(controlled, self.answers.clone());
                 self.etcd.0.scope.spawn_until_cancelled("etcd-watch", run);
                 Ok(())
@@ -210,7 +249,7 @@ impl Stream {
     }
 
     async fn cancel(&mut self, id: i64) -> Result<(), Status> {
-        let Some(control) = self.watches.remove(&id) else { return Ok(()) };
+        let Some(OpenWatch { control, .. }) = self.watches.remove(&id) else { return Ok(()) };
         // What it has sent stands before the answer; what it would send is not sent any more.
         let (ended, waits) = tokio::sync::oneshot::channel();
         if control.send(Control::End(ended)).await.is_ok() {
@@ -221,8 +260,8 @@ impl Stream {
 
     /// One telling at a time; what is asked for meanwhile is answered by it.
     fn tell_progress(&mut self) -> BoxFuture<'static, ()> {
-        self.watches.retain(|_, control| !control.is_closed());
-        let watches = self.watches.values().cloned().collect();
+        self.watches.retain(|_, watch| !watch.control.is_closed());
+        let watches = self.watches.values().map(|watch| watch.control.clone()).collect();
         progress::tell(self.etcd.clone(), watches, self.answers.clone()).boxed()
     }
 }

@@ -200,3 +200,25 @@ async fn users_and_roles_are_managed_by_roots_only_and_tokens_end() {
     served.close().await;
     store.close().await;
 }
+
+#[tokio::test]
+async fn a_watch_ends_when_its_permission_is_revoked() {
+    let store = in_memory().await;
+    let served = Served::on(&store).await;
+    served.guard().await;
+    let root = served.login("root", "secret").await.unwrap();
+    let jane = served.login("jane", "word").await.unwrap();
+
+    let create = pb::WatchCreateRequest { key: "b".into(), ..pb::WatchCreateRequest::default() };
+    let ask = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut answers = served.watch().watch(by(&jane, futures::stream::iter([ask]))).await.unwrap().into_inner();
+    assert!(!answers.message().await.unwrap().unwrap().canceled);
+
+    let revoke = pb::AuthUserRevokeRoleRequest { name: "jane".to_owned(), role: "some".to_owned() };
+    served.auth().user_revoke_role(by(&root, revoke)).await.unwrap();
+    let clock = quorate_env::Clock::real();
+    assert_eq!(told(clock.timeout(std::time::Duration::from_mins(1), answers.message()).await.unwrap()), denied());
+
+    served.close().await;
+    store.close().await;
+}
