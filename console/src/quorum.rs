@@ -212,14 +212,17 @@ impl Quorum {
         let direct = self.fresh(now).find(|status| status.member == peer.name);
         // A member that the console has never reached may merely be behind a firewall.
         let was_reached = self.endpoints.values().filter_map(|it| it.status.as_ref()).any(|it| it.member == peer.name);
-        let is_ready = direct.map(|own| own.ready).or(peer.timing.as_ref().map(|timing| timing.ready));
+        // A member whose writes fail still serves reads, and only its timing says so.
+        let own_view = direct.and_then(|own| own.members.iter().find(|member| member.name == peer.name));
+        let completes_work = own_view.unwrap_or(peer).timing.as_ref().is_none_or(|timing| timing.ready);
+        let is_ready = completes_work && direct.is_none_or(|own| own.ready);
         let state = match peer.role.as_str() {
             _ if peer.joined == Some(false) => "not started",
             _ if direct.is_none() && !peer.alive => "dead",
             _ if peer.fenced => "fenced",
             _ if direct.is_none() && was_reached => "unreachable",
             "joining" => "catching up",
-            _ if is_ready == Some(false) => "not ready",
+            _ if !is_ready => "not ready",
             _ if self.known.leader.as_ref() == Some(&peer.name) => "leader",
             "learner" => "learner",
             _ if peer.witness => "witness",

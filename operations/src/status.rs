@@ -78,6 +78,12 @@ pub struct Member {
     pub joined: bool,
     #[serde(default)]
     pub figures: Option<Figures>,
+    /// Why it is not ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// The live members that it cannot call.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
     /// None from earlier versions.
     #[serde(default)]
     pub timing: Option<Timing>,

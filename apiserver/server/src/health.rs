@@ -82,7 +82,9 @@ fn store_failure(call: &Call) -> Option<String> {
 fn checks(call: &Call, probe: &str) -> Vec<Check> {
     let mut checks = vec![Check { name: "ping", failure: None }, Check { name: "log", failure: None }];
     if probe != "livez" {
-        let failure = store_failure(call);
+        // Not for `/healthz`, which restarts a member in some setups: failing writes can be another member's fault.
+        let problem = (probe == "readyz").then(|| call.server.storage().store().problem()).flatten();
+        let failure = problem.or_else(|| store_failure(call));
         checks.push(Check { name: "etcd", failure: failure.clone() });
         checks.push(Check { name: "etcd-readiness", failure });
         for (name, failure) in call.server.start_checks() {

@@ -215,7 +215,9 @@ pub(crate) fn status(call: &Call) -> Result<Response<Body>, Status> {
 pub fn store_answer(store: &Store) -> Value {
     let (status, timings) = (store.status(), store.timings());
     let mut answer = status_answer(&status);
-    answer["warnings"] = zone_warning(&status.members).into_iter().chain(store.backup_warnings()).collect();
+    let warnings = store.health_warnings().into_iter().chain(zone_warning(&status.members));
+    answer["warnings"] = warnings.chain(store.backup_warnings()).collect();
+    let problems = store.problems();
     let backups = store.backups().into_iter().map(|(member, report)| {
         let [restorable_to, verified_at] = [report.restorable_to, report.verified_at].map(|at| Some(at?.to_string()));
         json!({
@@ -226,6 +228,8 @@ pub fn store_answer(store: &Store) -> Value {
     answer["backups"] = backups.collect();
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     for (place, member) in status.members.iter().enumerate() {
+        answer["members"][place]["problem"] = json!(problems.get(&member.id));
+        answer["members"][place]["unreachable"] = json!(store.unreachable_from(&member.name));
         let Some(timing) = timings.get(&member.id) else { continue };
         let trip =
             |other: &MemberStatus| Some((other.name.clone(), json!(micros(*timing.round_trips.get(&other.id)?))));

@@ -1,4 +1,4 @@
-//! The endpoints of `default/kubernetes`: the members that live, a dead one gone within seconds.
+//! The endpoints of `default/kubernetes`: the members that can serve, any other gone within seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_api::status::Status;
 use quorate_apiserver_server::loopback::{Client, Place};
 use quorate_apiserver_server::server::Server;
+use quorate_raft_store::MemberStatus;
 use serde_json::{Value, json};
 
 /// How often the members are looked at. The store calls a member dead after a few seconds of silence, and a dead one
@@ -40,9 +41,12 @@ pub(super) async fn keep(server: &Server, client: &Client) {
 }
 
 fn live(server: &Server) -> Members {
-    let status = server.storage().store().status();
+    let store = server.storage().store();
+    let problems = store.problems();
+    let serves = |member: &&MemberStatus| member.alive && !member.fenced && !problems.contains_key(&member.id);
+
     let mut members = Members::new();
-    for member in status.members.iter().filter(|member| member.alive || member.id == status.member) {
+    for member in store.status().members.iter().filter(serves) {
         if let Some(address) = routable(&member.api_address) {
             members.entry(address.port()).or_default().insert(address.ip());
         }

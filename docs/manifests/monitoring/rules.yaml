@@ -21,6 +21,24 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Member {{ $labels.member }} does not answer another member; start it, or check the network between them.
+  - alert: QuorateMemberNotReady
+    expr: min by (cluster, member) (store_member_ready) == 0
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: Member {{ $labels.member }} runs but completes no writes; `quorate status` gives the cause.
+  - alert: QuoratePathBroken
+    expr: max by (cluster, from, to) (store_path_broken) == 1
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Calls from member {{ $labels.from }} to member {{ $labels.to }} fail, although both run; check firewalls and the MTU.
+  - alert: QuorateVirtualIPNotHeld
+    expr: max by (cluster, address) (quorate_virtual_ip_held) == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: No member holds the virtual IP {{ $labels.address }}; `quorate status` gives the cause.
   - alert: QuorateQuorumAtRisk
     # As the member that reaches the most others sees it. A cluster with all its voters is as safe as it was built to be.
     expr: |

@@ -51,7 +51,11 @@ impl Check {
             Self::NonLearner if is_learner(&store.status()) => Err("not supported for learner".to_owned()),
             Self::DataCorruption | Self::NonLearner => Ok(()),
             Self::SerializableRead => read(store, Consistency::Local).await,
-            Self::LinearizableRead => read(store, Consistency::Linearizable).await,
+            // etcd has no check of writes. As a part of this one, `exclude=linearizable_read` still needs no quorum.
+            Self::LinearizableRead => match (read(store, Consistency::Linearizable).await, store.problem()) {
+                (Ok(()), Some(problem)) => Err(problem),
+                (read, _) => read,
+            },
         }
     }
 }

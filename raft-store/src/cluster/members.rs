@@ -37,6 +37,7 @@ pub(crate) struct Members {
 pub(crate) struct Met {
     pub(crate) member: proto::Member,
     pub(crate) at: Instant,
+    alive_since: Instant,
 }
 
 impl Members {
@@ -56,7 +57,15 @@ impl Members {
 
     pub(crate) fn met(&self, member: proto::Member) {
         let at = self.clock.now();
-        self.met.lock().insert(member.id, Met { member, at });
+        let mut met = self.met.lock();
+        let alive_since =
+            met.get(&member.id).filter(|known| self.is_alive(known)).map_or(at, |known| known.alive_since);
+        met.insert(member.id, Met { member, at, alive_since });
+    }
+
+    /// Whether a member has returned so lately that the others may still report it as unreachable.
+    pub(crate) fn has_just_returned(&self, id: MemberId) -> bool {
+        self.met.lock().get(&id).is_some_and(|met| self.clock.now() < met.alive_since + ALIVE_WITHIN)
     }
 
     /// What is known of a member.

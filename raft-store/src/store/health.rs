@@ -45,6 +45,12 @@ impl Store {
         unready.chain(paths).chain(virtual_ip_warnings(&members, self.0.leader.now().leader)).collect()
     }
 
+    /// The names of the live members that the member `name` cannot call.
+    #[doc(hidden)]
+    pub fn unreachable_from(&self, name: &str) -> Vec<String> {
+        broken_paths(&self.live_members()).into_iter().filter(|path| path.from == name).map(|path| path.to).collect()
+    }
+
     /// Whether this member leads, a quorum answers it, and it serves requests.
     #[doc(hidden)]
     pub fn is_serving_leader(&self) -> bool {
@@ -82,6 +88,11 @@ impl Store {
         let mut members = self.0.members.alive();
         members.push(own);
         members.sort_by(|one, other| one.name.cmp(&other.name));
+
+        for member in &mut members {
+            let is_outdated = |to: MemberId| [member.id, to].into_iter().any(|id| self.0.members.has_just_returned(id));
+            member.unreachable.retain(|to| !is_outdated(*to));
+        }
         members
     }
 

@@ -27,11 +27,16 @@ pub(super) async fn answer(
         objections.extend(loss.objections);
         notes = loss.notes;
     }
+    notes.extend(status.members.iter().filter_map(problem));
     let what = targets.join(" and ");
     if objections.is_empty() {
         return Ok(format!("yes: the cluster can lose {what}{}\n", list("note: ", &notes)));
     }
     bail!("no: the cluster cannot lose {what}{}{}", list("", &objections), list("note: ", &notes))
+}
+
+fn problem(member: &Member) -> Option<String> {
+    member.problem.as_ref().map(|problem| format!("member {} is not ready: {problem}", member.name))
 }
 
 fn list(prefix: &str, lines: &[String]) -> String {
@@ -75,5 +80,16 @@ fn quorum_objection(status: &Status, lost: &BTreeSet<String>) -> Option<String> 
     if left.len() * 2 <= voters.len() {
         return Some(format!("{} of {} voting members would be left, which is no quorum", left.len(), voters.len()));
     }
+
+    let is_cut = |from: &Member, to: &Member| from.unreachable.contains(&to.name);
+    let followers =
+        |leader: &Member| left.iter().filter(|other| !is_cut(leader, other) && !is_cut(other, leader)).count();
+    if left.iter().all(|leader| followers(leader) * 2 <= voters.len()) {
+        let pairs = left.iter().flat_map(|from| left.iter().map(move |to| (from, to)));
+        let cuts = pairs.filter(|(from, to)| is_cut(from, to));
+        let cuts: Vec<String> = cuts.map(|(from, to)| format!("from {} to {}", from.name, to.name)).collect();
+        return Some(format!("no connected quorum would be left: connections {} fail", cuts.join(" and ")));
+    }
+
     left.iter().all(|member| member.witness).then(|| "only witnesses would be left, and they serve no API".to_owned())
 }
