@@ -8,6 +8,7 @@ mod machine;
 pub mod member;
 pub mod node;
 mod protocol;
+mod reports;
 pub mod rollout;
 pub mod trial;
 

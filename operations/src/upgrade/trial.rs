@@ -7,8 +7,6 @@
 
 use std::ffi::OsString;
 use std::io::Read;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -24,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attributes;
 use super::protocol::Failure;
+use super::reports::Reports;
 
 /// The first argument of the supervisor.
 pub const ARGUMENT: &str = "upgrade-trial";
@@ -193,11 +192,9 @@ async fn try_candidate(
     signal: BoxFuture<'_, anyhow::Result<()>>,
     clock: &Clock,
 ) -> anyhow::Result<()> {
-    let name = format!("quorate/upgrade/{}/{}", std::process::id(), trial.attempt);
-    let reports = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
-    reports.set_nonblocking(true)?;
+    let reports = Reports::open()?;
     let mut child = Command::new(&trial.candidate);
-    child.args(arguments).env(ON_TRIAL, "1").env("NOTIFY_SOCKET", format!("@{name}"));
+    child.args(arguments).env(ON_TRIAL, "1").env("NOTIFY_SOCKET", reports.address()?);
     let mut child = child.spawn().context("the new binary does not start")?;
     let outcome = tokio::select! {
         biased;
@@ -217,14 +214,15 @@ async fn try_candidate(
     outcome
 }
 
-async fn observe(child: &mut Child, reports: &UnixDatagram, limit: Duration, clock: &Clock) -> anyhow::Result<()> {
-    let (deadline, mut healthy_since, mut report) = (clock.now() + limit, None, [0; 256]);
+async fn observe(child: &mut Child, reports: &Reports, limit: Duration, clock: &Clock) -> anyhow::Result<()> {
+    let deadline = clock.now() + limit;
+    let mut healthy_since = None;
     loop {
         if let Some(status) = child.try_wait()? {
             bail!("the new binary ended with {status}; the machine's log has the cause");
         }
-        while let Ok(length) = reports.recv(&mut report) {
-            healthy_since = healthy_since.or((report[..length] == *HEALTHY.as_bytes()).then(|| clock.now()));
+        if reports.received(HEALTHY, child.id()) {
+            healthy_since.get_or_insert_with(|| clock.now());
         }
         match healthy_since {
             Some(since) if clock.now() >= since + PROBATION => return Ok(()),
