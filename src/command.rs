@@ -28,8 +28,8 @@ pub(crate) mod upgrade;
 pub(crate) mod why;
 pub(crate) mod witness;
 
-pub(crate) use quorate_env::answer::print;
 pub(crate) use quorate_operations::table::table;
+pub(crate) use quorate_terminal::answer::print;
 
 pub(crate) use crate::process::runtime::{block_on, block_on_all};
 

@@ -21,18 +21,18 @@ mod run;
 
 use std::process::ExitCode;
 
-use quorate_env::answer;
 use quorate_operations::upgrade::trial;
 
 use cli::config_file::{self, Expanded};
 use cli::{Command, flagz};
 use flags::origins::Origins;
-use process::{open_files, replace};
+use process::{open_files, replace, stderr};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    stderr::install_panic_hook();
     if command::cni::is_called_as_plugin() {
         return command::cni::run();
     }
@@ -63,8 +63,11 @@ fn main() -> ExitCode {
 
 fn finish(outcome: anyhow::Result<()>, origins: &Origins) -> ExitCode {
     match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => answer::failure(error.as_ref(), &format!("quorate: {}", origins.annotate(&causes(&error)))),
+        Ok(()) => {
+            stderr::flush();
+            ExitCode::SUCCESS
+        }
+        Err(error) => stderr::failure(error.as_ref(), &format!("quorate: {}", origins.annotate(&causes(&error)))),
     }
 }
 

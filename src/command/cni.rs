@@ -4,9 +4,9 @@ use std::io::Read;
 use std::path::Path;
 use std::process::ExitCode;
 
-use quorate_env::answer;
 use quorate_node::cni::plugin::plugin_main;
 use quorate_node::config::CNI_PLUGIN;
+use quorate_terminal::answer;
 
 /// Configurations are small; more is not read.
 const MAX_STDIN_BYTES: u64 = 1 << 20;

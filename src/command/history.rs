@@ -10,6 +10,7 @@ use quorate_operations::undo::diff;
 use quorate_operations::undo::kinds::Kinds;
 use quorate_operations::undo::past::{self, Item, Past};
 use quorate_reflector::client::Client;
+use quorate_terminal::escape;
 use serde_json::Value;
 
 use crate::flags::commands::{self, Output};
@@ -61,7 +62,7 @@ fn render(name: &str, past: &Past) -> anyhow::Result<String> {
     }
     let (mut text, mut old) = (format!("{name} since {}\n", past.from), &Value::Null);
     for (at, item) in past.items.iter().enumerate() {
-        let manager = diff::manager(old, &item.object).map(|manager| format!(" by {}", diff::printable(manager)));
+        let manager = diff::manager(old, &item.object).map(|manager| format!(" by {}", escape::line(manager)));
         // The first version may be the state at the start, whose predecessor is not known.
         let is_earlier = at == 0 && !is_creation(item);
         let what = match (old, &item.object) {

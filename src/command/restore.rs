@@ -9,11 +9,11 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
 use quorate_env::Env;
-use quorate_operations::undo::diff::printable;
 use quorate_operations::undo::kinds::Kinds;
 use quorate_operations::undo::plan::{self, Action, Plan};
 use quorate_operations::undo::{apply, live, past};
 use quorate_reflector::client::Client;
+use quorate_terminal::escape;
 
 use crate::flags::commands::{self, Output};
 use crate::{command, flags};
@@ -85,7 +85,7 @@ fn render(plan: &Plan) -> anyhow::Result<String> {
             Action::Skip(why) => *left.entry(*why).or_default().entry(&step.wanted.resource.kind).or_default() += 1,
         }
         for note in &step.notes {
-            writeln!(notes, "{}: {}", step.wanted, printable(note))?;
+            writeln!(notes, "{}: {}", step.wanted, escape::line(note))?;
         }
     }
     for (why, kinds) in left {
@@ -106,7 +106,7 @@ fn confirm() -> anyhow::Result<()> {
 
 fn report(outcome: &apply::Outcome) -> anyhow::Result<()> {
     for line in outcome.notes.iter().chain(&outcome.failures) {
-        command::print(&format!("{}\n", printable(line)))?;
+        command::print(&format!("{}\n", escape::line(line)))?;
     }
     command::print(&format!("objects restored: {}\n", outcome.restored))?;
     if !outcome.failures.is_empty() {

@@ -12,7 +12,9 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_apiserver::pki::write_private;
 use quorate_env::Env;
+use quorate_operations::redact::Redactor;
 use quorate_reflector::client::{Client, Request, items};
+use quorate_terminal::escape;
 use serde_json::{Value, json};
 
 use crate::command;
@@ -57,15 +59,6 @@ const PROGRAMS: [&[&str]; 3] = [
     &["df", "-h", "--local", "--exclude-type=tmpfs", "--exclude-type=overlay"],
     &["journalctl", "--unit=quorate*", "--lines=5000", "--no-pager", "--output=short-iso"],
 ];
-/// Their groups stay.
-const CREDENTIALS: [&str; 6] = [
-    r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----).*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
-    r"()eyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
-    r"(\b[a-z0-9]{6}\.)[a-z0-9]{16}\b[.a-f0-9]*",
-    r"(://)[^/\s:@]+:[^/\s@]+(@)",
-    r"(?i)(\b(?:bearer|basic) )[\w.~+/=-]{8,}",
-    r#"(?i)((?:password|passwd|token|secret|signature|secret[_-]?access[_-]?key|api[_-]?key)(?:=|\\?": ?)\\?"?)[^\s"\\,&]+"#,
-];
 
 #[derive(Debug, Args)]
 pub(crate) struct SupportBundle {
@@ -91,11 +84,12 @@ pub(crate) fn run(flags: &SupportBundle) -> anyhow::Result<()> {
     parts.extend(PROGRAMS.map(|words| (words.join(" "), output(words))));
     parts.extend(command::block_on(async { Ok(ask_cluster(flags, &env).await) })?);
     let (mut text, missing) = (String::new(), parts.iter().filter(|(_, content)| content.is_err()).count());
+    let redactor = Redactor::new()?;
     for (title, content) in parts {
         let content = content.unwrap_or_else(|error| format!("not available: {error:#}"));
-        writeln!(text, "==== {title}\n{}\n", content.trim_end())?;
+        writeln!(text, "==== {title}\n{}\n", redactor.redact(content.trim_end()))?;
     }
-    write_private(&flags.out, redact(text)?.as_bytes(), &env)?;
+    write_private(&flags.out, escape::text(&text).as_bytes(), &env)?;
     let missing = if missing == 0 { String::new() } else { format!(" ({missing} parts are not available)") };
     Ok(command::print(&format!(
         "wrote {}{missing}; it has names and addresses, so read it before you share it\n",
@@ -136,40 +130,9 @@ fn output(words: &[&str]) -> anyhow::Result<String> {
 
 fn tail(path: &Path) -> std::io::Result<String> {
     let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
-    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_LOG_BYTES)))?;
+    let start = file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_LOG_BYTES)))?;
     file.take(MAX_LOG_BYTES).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
 
-fn redact(mut text: String) -> anyhow::Result<String> {
-    for pattern in CREDENTIALS {
-        text = regex::Regex::new(pattern)?.replace_all(&text, "${1}[redacted]${2}").into_owned();
-    }
-    Ok(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn credentials_go_and_their_surroundings_stay() {
-        for (line, wanted) in [
-            ("--token abcdef.0123456789abcdef.00ff.11ee failed", "--token abcdef.[redacted] failed"),
-            ("Authorization: Bearer eyJhbGciOiJ.eyJzdWIiOiJ.c2ln ok", "Authorization: Bearer [redacted] ok"),
-            ("pull https://ann:hunter2@registry.example/a", "pull https://[redacted]@registry.example/a"),
-            (r#"{"password": "hunter2", "user": "ann"}"#, r#"{"password": "[redacted]", "user": "ann"}"#),
-            ("GET /a?X-Amz-Signature=00ff&b=1", "GET /a?X-Amz-Signature=[redacted]&b=1"),
-            (
-                "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\nb",
-                "-----BEGIN EC PRIVATE KEY-----[redacted]\nb",
-            ),
-            (
-                r#"secret "tls" not found on https://10.0.0.1:6443"#,
-                r#"secret "tls" not found on https://10.0.0.1:6443"#,
-            ),
-        ] {
-            assert_eq!(redact(line.to_owned()).unwrap(), wanted);
-        }
-    }
+    // A partial first line may hold a credential without the name by which it is recognised.
+    Ok(String::from_utf8_lossy(&bytes).split_inclusive('\n').skip(usize::from(start > 0)).collect())
 }

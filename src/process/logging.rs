@@ -7,6 +7,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
+use super::{hangup, stderr};
 use crate::flags::commands::LogFormat;
 
 /// Changes what is logged while the process runs.
@@ -69,6 +70,8 @@ fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
         );
         directives.push(directive.to_owned());
     }
+    // This event flushes the log before an abort, so no filter may hide it.
+    directives.push(format!("{}=error", stderr::FATAL_TARGET));
     EnvFilter::try_new(directives.join(",")).map_err(|error| anyhow!("{error}"))
 }
 
@@ -76,10 +79,11 @@ pub(crate) fn start(filter: &str, format: LogFormat) -> anyhow::Result<LevelHand
     let filter = parse(filter).with_context(|| format!("--log-level {filter:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);
     let registry = tracing_subscriber::registry().with(filter);
+    let writer = stderr::start_queue(format)?;
     match format {
-        LogFormat::Text => registry.with(fmt::layer().with_writer(std::io::stderr).with_ansi(false)).try_init()?,
+        LogFormat::Text => registry.with(fmt::layer().with_writer(writer).with_ansi(false)).try_init()?,
         LogFormat::Json => {
-            registry.with(fmt::layer().json().flatten_event(true).with_writer(std::io::stderr)).try_init()?;
+            registry.with(fmt::layer().json().flatten_event(true).with_writer(writer)).try_init()?;
         }
     }
     Ok(handle)
@@ -92,6 +96,7 @@ const DEBUG_FILTER: &str = "info,quorate=debug,quorate_apiserver=debug,quorate_r
 /// the process: it holds nothing that must be closed.
 #[expect(clippy::disallowed_methods, reason = "signals are the process's own, no scope outlives them")]
 pub(crate) fn follow_signals(handle: LevelHandle, initial: &str) -> anyhow::Result<()> {
+    hangup::handle()?;
     let (mut louder, mut quieter) = (signal(SignalKind::user_defined1())?, signal(SignalKind::user_defined2())?);
     let initial = initial.to_owned();
     tokio::spawn(async move {

@@ -7,8 +7,9 @@ use anyhow::Context;
 use quorate_env::Clock;
 use quorate_operations::upgrade::trial::{self, Supervisor, Trial};
 use quorate_operations::upgrade::{Machine, Process, Role};
+use tokio::signal::unix::{SignalKind, signal};
 
-use super::{runtime, shutdown};
+use super::{hangup, runtime, shutdown, stderr};
 use crate::flags::commands::Common;
 use crate::flags::default_paths;
 
@@ -46,13 +47,20 @@ pub(crate) fn report_healthy() {
 
 /// After the shutdown: becomes the supervisor if a trial was requested. Returns only if none was, or with an error.
 pub(crate) fn begin_if_requested() -> anyhow::Result<()> {
+    stderr::flush();
     REQUESTED.get().filter(|_| shutdown::is_restart()).map_or(Ok(()), trial::begin)
 }
 
 /// The supervisor. Returns only after a signal, or with an error.
 pub(crate) fn supervise() -> anyhow::Result<()> {
     let supervisor = Supervisor::start()?;
-    let outcome = runtime::block_on(async { supervisor.run(Box::pin(shutdown::requested()), &Clock::real()).await });
+    let outcome = runtime::block_on(async {
+        // The supervisor has the server's process id, so it must survive the same signals.
+        hangup::handle()?;
+        let _ignored = [signal(SignalKind::user_defined1())?, signal(SignalKind::user_defined2())?];
+
+        supervisor.run(Box::pin(shutdown::requested()), &Clock::real()).await
+    });
     let mut next = supervisor.conclude(outcome);
 
     if shutdown::is_signalled() {

@@ -110,6 +110,7 @@ fn end_or_tell(ending: &watch::Sender<bool>) {
     IS_SIGNALLED.store(true, Ordering::SeqCst);
     if ending.send_replace(true) && !was_restart {
         tracing::warn!("signal received during shutdown: exiting without a clean shutdown");
+        super::stderr::flush();
         std::process::exit(EXIT_IMPATIENT);
     }
     tracing::info!("shutting down; send another signal to exit immediately");

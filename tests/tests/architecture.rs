@@ -50,8 +50,9 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         (FEATURES, BTreeSet::new()),
         ("base2histogram", BTreeSet::new()),
         ("quorate-validation", BTreeSet::from(["quorate-api", "quorate-cel"])),
-        ("quorate-lab", BTreeSet::from(["quorate-env"])),
-        ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab", "quorate-reflector"])),
+        ("quorate-terminal", BTreeSet::from(["quorate-env"])),
+        ("quorate-lab", BTreeSet::from(["quorate-env", "quorate-terminal"])),
+        ("quorate-scenario", leaf.into_iter().chain(["quorate-lab", "quorate-terminal"]).collect()),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
@@ -67,7 +68,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         (
             "quorate-operations",
             leaf.into_iter()
-                .chain(["quorate-raft-store", "quorate-apiserver", "quorate-apiserver-encryption"])
+                .chain(["quorate-raft-store", "quorate-apiserver", "quorate-apiserver-encryption", "quorate-terminal"])
                 .collect(),
         ),
         ("quorate-federation", BTreeSet::from(leaf)),
@@ -98,6 +99,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-node",
                 "quorate-federation",
                 "quorate-operations",
+                "quorate-terminal",
                 "quorate-console",
                 "quorate-backup",
                 "quorate-reflector",

@@ -54,7 +54,7 @@ impl Bolt {
         let bolt = match (Self::at_meta(file, 0), Self::at_second_meta(file)) {
             (Ok(first), Some(second)) => std::cmp::max_by_key(second, first, |bolt| bolt.transaction),
             (Ok(only), None) | (Err(_), Some(only)) => {
-                quorate_env::answer::say(ONE_META_PAGE)?;
+                quorate_terminal::answer::say(ONE_META_PAGE)?;
                 only
             }
             (Err(error), None) => return Err(error),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_reflector::client::{items, text};
+use quorate_terminal::escape;
 use serde_json::Value;
 
 /// A longer value is cut.
@@ -53,13 +54,8 @@ fn below(path: &str, key: &str) -> String {
 }
 
 fn shown(value: &Value) -> String {
-    let text = printable(&value.to_string());
+    let text = escape::line(&value.to_string());
     if text.chars().count() <= VALUE_CHARS { text } else { text.chars().take(VALUE_CHARS).collect::<String>() + "..." }
-}
-
-/// Users' text cannot steer the terminal.
-pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_unicode().to_string() } else { c.to_string() }).collect()
 }
 
 /// The manager whose entry was written last. Entries have whole seconds, so among equals one that changed comes first,
@@ -100,7 +96,7 @@ mod tests {
         let old = json!({"metadata": {"generation": 1}, "spec": {"replicas": 2, "args": ["a", "b"]}});
         let new =
             json!({"metadata": {"generation": 2}, "spec": {"replicas": 3, "args": ["a"], "a.b": "\u{1b}[2J\u{9b}"}});
-        let wanted = [r#"+ spec["a.b"]: "\u001b[2J\u{9b}""#, r#"- spec.args[1]: "b""#, "~ spec.replicas: 2 -> 3"];
+        let wanted = [r#"+ spec["a.b"]: "\u001b[2J\u009b""#, r#"- spec.args[1]: "b""#, "~ spec.replicas: 2 -> 3"];
         assert_eq!(lines(&old, &new), wanted);
         let secret = |value| json!({"apiVersion": "v1", "kind": "Secret", "data": {"k": value}});
         assert_eq!(lines(&secret("YQ=="), &secret("Yg==")), ["~ data.k: (hidden) -> (hidden)"]);

@@ -8,6 +8,7 @@ use std::fmt;
 
 use anyhow::ensure;
 use quorate_reflector::client::{Resource, items, text};
+use quorate_terminal::escape;
 use serde_json::Value;
 
 use super::diff;
@@ -33,7 +34,7 @@ pub struct Wanted {
 impl fmt::Display for Wanted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, group) = (self.resource.kind.to_ascii_lowercase(), self.resource.group());
-        write!(f, "{kind}{}{group}/{}", if group.is_empty() { "" } else { "." }, diff::printable(self.name()))
+        write!(f, "{kind}{}{group}/{}", if group.is_empty() { "" } else { "." }, escape::line(self.name()))
     }
 }
 

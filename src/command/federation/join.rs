@@ -1,7 +1,6 @@
 //! `quorate federation join`: stores a member's kubeconfig on the hub, writes its Cluster, and waits until the hub has
 //! accepted the member and exchanged that credential for an account of its own.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -214,7 +213,7 @@ async fn join(flags: &Join, kubeconfig: &Value) -> anyhow::Result<()> {
 }
 
 pub(super) fn warn(text: &str) {
-    let _unheard = writeln!(std::io::stderr(), "warning: {text}");
+    quorate_terminal::answer::diagnostic(&format!("warning: {text}"));
 }
 
 /// The name of the hub's account in the member, or why it has none.

@@ -32,6 +32,9 @@ fn logs_are_json_and_signals_turn_debug_logs_on_and_off() {
         json!({"timestamp": null, "level": "INFO", "target": "quorate::command::server", "message": "ready"});
     assert_eq!(ready, expected);
 
+    running.signal(Signal::SIGHUP);
+    running.says("SIGHUP is ignored");
+
     running.signal(Signal::SIGUSR1);
     running.says(CHANGED);
     speak_plainly(&address);
