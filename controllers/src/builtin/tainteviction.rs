@@ -18,6 +18,7 @@ use crate::kind::Kind;
 use crate::objects::{Node, Pod, Projected, Taint, Toleration};
 use crate::plan::{Action, Delete, Event, Patch, PatchKind, Plan, Target};
 
+mod shutdown;
 #[cfg(test)]
 mod tests;
 
@@ -117,13 +118,19 @@ impl Controller for TaintEviction {
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         match change {
             Change::Pod(delta) => match (&delta.old, &delta.new) {
-                (Some(old), Some(new)) if old.spec == new.spec && old.uid() == new.uid() => Vec::new(),
+                (Some(old), Some(new))
+                    if old.spec == new.spec && old.uid() == new.uid() && !is_stopping(cache, new) =>
+                {
+                    Vec::new()
+                }
                 _ => vec![delta.key.clone()],
             },
             Change::Node(delta) => {
                 let taints = |node: &Option<Arc<Node>>| node.as_ref().map(|node| executing(node)).unwrap_or_default();
                 let mut names: BTreeSet<String> = self.newly_lost(delta).into_iter().collect();
                 names.extend((taints(&delta.old) != taints(&delta.new)).then(|| delta.key.name.clone()));
+                let shuts_down = |node: &Option<Arc<Node>>| node.as_deref().is_some_and(shutdown::is_shutting_down);
+                names.extend((shuts_down(&delta.new) && !shuts_down(&delta.old)).then(|| delta.key.name.clone()));
                 names.iter().flat_map(|name| cache.pods.on_node(name)).map(|pod| pod.key()).collect()
             }
             _ => Vec::new(),
@@ -134,6 +141,14 @@ impl Controller for TaintEviction {
         Box::pin(async move {
             let pod = pass.cache.pods.get(&key);
             let node = pod.as_ref().and_then(|pod| pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)));
+            if let (Some(pod), Some(node)) = (&pod, &node)
+                && shutdown::needs_replacement(pod, node, &pass.cache)
+            {
+                let target = Target::cluster(Kind::Node.resource(), node.name());
+                let live = pass.grace.read(&target, Some(node.clone())).await;
+                let is_confirmed = matches!(live, Ok(Some(live)) if shutdown::is_shutting_down(&live));
+                return Ok(if is_confirmed { Plan::of(evict(pod, pass.now)) } else { pass.grace.postponed() });
+            }
             let taints = node.as_deref().map(executing).unwrap_or_default();
             let (Some(pod), Some(node), false) = (pod, node, taints.is_empty()) else {
                 self.seen.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
@@ -151,16 +166,23 @@ impl Controller for TaintEviction {
     }
 }
 
+fn is_stopping(cache: &Cache, pod: &Pod) -> bool {
+    let node = || cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name));
+    !pod.is_ready() && node().is_some_and(|node| shutdown::is_shutting_down(&node))
+}
+
+fn has_default_toleration(pod: &Pod, taint: &Taint) -> bool {
+    let tolerating = pod.spec.tolerations.iter().filter(|own| tolerates(own, taint));
+    tolerating.map(|own| own.toleration_seconds).eq([Some(DEFAULT_TOLERATION_SECONDS)])
+}
+
 fn executing(node: &Node) -> Vec<Taint> {
     node.spec.taints.iter().filter(|taint| taint.effect == "NoExecute").cloned().collect()
 }
 
 /// Whether the pod's node is unreachable, and the pod has only the default toleration of that.
 fn waits_by_default(pod: &Pod, taints: &[Taint]) -> bool {
-    let is_default = |taint: &Taint| {
-        let tolerating = pod.spec.tolerations.iter().filter(|own| tolerates(own, taint));
-        tolerating.map(|own| own.toleration_seconds).eq([Some(DEFAULT_TOLERATION_SECONDS)])
-    };
+    let is_default = |taint: &Taint| has_default_toleration(pod, taint);
     !pod.is_deleting() && !pod.is_finished() && taints.iter().any(|taint| taint.key == UNREACHABLE && is_default(taint))
 }
 

@@ -52,3 +52,37 @@ fn endless_patience_and_one_taint_too_many() {
     assert_eq!(plan(&patient, &[taint("k", None)], now, now), Plan::nothing());
     assert_eq!(plan(&patient, &[taint("k", None), taint("other", None)], now, now).actions.len(), 3);
 }
+
+#[test]
+fn a_shutdown_evicts_only_stopped_pods_that_can_be_replaced() {
+    let node = |name: &str, status: &str, message: &str| -> Node {
+        let ready = json!({"type": "Ready", "status": status, "message": message});
+        serde_json::from_value(json!({"metadata": {"name": name}, "status": {"conditions": [ready]}})).unwrap()
+    };
+    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "r", "controller": true});
+    let stopped = json!({
+        "metadata": {"name": "p", "ownerReferences": [owner]},
+        "spec": {"tolerations": [{"key": NOT_READY, "operator": "Exists", "tolerationSeconds": 300}]},
+        "status": {},
+    });
+    let cache = Cache::default();
+    let is_evicted = |pod: &Value, message| {
+        shutdown::needs_replacement(&serde_json::from_value(pod.clone()).unwrap(), &node("n", "False", message), &cache)
+    };
+
+    assert!(!is_evicted(&stopped, "node is shutting down"));
+    cache.nodes.put(node("other", "True", ""));
+    assert!(is_evicted(&stopped, "node is shutting down"));
+    assert!(!is_evicted(&stopped, "container runtime is down"));
+
+    for (field, value) in [
+        ("/metadata/ownerReferences", json!([])),
+        ("/spec/tolerations/0/tolerationSeconds", json!(3600)),
+        ("/status", json!({"conditions": [{"type": "Ready", "status": "True"}]})),
+        ("/status", json!({"reason": "Terminated"})),
+    ] {
+        let mut pod = stopped.clone();
+        *pod.pointer_mut(field).unwrap() = value;
+        assert!(!is_evicted(&pod, "node is shutting down"), "{pod}");
+    }
+}
