@@ -15,6 +15,7 @@ pub(crate) mod etcd_api;
 mod node_fleet;
 mod node_network;
 mod node_paths;
+mod node_pods;
 pub(crate) mod origins;
 mod pod;
 pub(crate) mod pod_ranges;

@@ -1,8 +1,11 @@
 //! The agent's life: its locks, its start, and what ends it.
 
+pub(crate) mod cache;
+mod logind;
 mod paths;
 mod plugins;
 mod pods;
+mod progress;
 mod retry;
 mod start;
 mod stop;
@@ -19,6 +22,7 @@ use futures::future::BoxFuture;
 use quorate_env::{Env, Scope, blocking};
 use quorate_reflector::client::typed::keeping_retry_after;
 
+use self::logind::Logind;
 use self::start::start;
 use self::stop::{leave, stop};
 use crate::agent_config::AgentConfig;
@@ -26,10 +30,11 @@ use crate::cgroup::CgroupError;
 use crate::claim::Claim;
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::agent::{run, run_with};
-use crate::config::Config;
+use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, ContainerdError};
 use crate::machine::LookError;
 use crate::network;
+use crate::own_node::OwnNode;
 use crate::pod::manager;
 use crate::pod::run::HostParts;
 use crate::runtime::{Runtime, RuntimeError};
@@ -122,7 +127,8 @@ struct Held {
     network: Option<UnixListener>,
     private: Option<Containerd>,
     machine: Option<Machine>,
-    pods: Option<manager::Control>,
+    pods: Option<(manager::Pods, manager::Control)>,
+    is_shutting_down: tokio::sync::watch::Sender<bool>,
 }
 
 /// What pods have on a real machine.
@@ -131,6 +137,7 @@ struct Machine {
     env: Env,
     runtime: Runtime,
     host: HostParts,
+    own_node: OwnNode,
 }
 
 /// Run the agent until `scope` is cancelled, or a part of the agent or of `scope` fails. Returns once everything it
@@ -148,6 +155,9 @@ pub fn run_agent(
         let _alone = blocking(move || has_files.then(|| take(&directory)).transpose()).await?;
         let scopes = Scopes::new(&settings.node.name);
         let mut held = Held::default();
+        let has_containers = settings.node.runtime != RuntimeChoice::Simulated;
+        let keeps_pods = has_containers && settings.pods.keep_pods;
+        let logind = Box::pin(Logind::start(has_containers && settings.pods.follows_logind, &env)).await;
         let claim = Claim::new(&settings, &keeping_retry_after(client), &env).await;
         let paths = Box::pin(paths::serve(&settings, claim.gate(), &env, &scopes.node)).await;
         let life = async {
@@ -155,18 +165,26 @@ pub fn run_agent(
             std::future::pending().await
         };
         let mut has_yielded = false;
+        let mut is_announced = false;
         let ended = tokio::select! {
             // Whoever ends the scope because of a failure means no other end than this.
             biased;
             failure = scopes.failed() => Err(AgentError::Part(failure)),
             failure = scope.failed() => Err(AgentError::Part(failure)),
             () = scope.cancelled() => Ok(()),
+            () = logind.shutdown_announced() => {
+                tracing::info!("the machine is shutting down");
+                is_announced = true;
+                Ok(())
+            }
             why = claim.lost() => {
                 has_yielded = true;
                 Err(AgentError::Part(why))
             }
             ended = life => ended,
         };
+
+        let is_machine_stopping = is_announced || Box::pin(logind.is_machine_stopping()).await;
         match &ended {
             Err(AgentError::Part(failure)) if !has_yielded => {
                 tracing::error!(failure, "a part of the node has failed: the agent exits, and pods keep running");
@@ -175,12 +193,23 @@ pub fn run_agent(
                     paths.release_unless_used().await;
                 }
             }
+            Ok(()) | Err(_) if keeps_pods && !has_yielded && !is_machine_stopping => {
+                tracing::info!("the agent exits, and pods keep running (--keep-pods)");
+                leave(&scopes).await;
+                if let Some(paths) = paths {
+                    paths.release_unless_used().await;
+                }
+            }
             Ok(()) | Err(_) => {
-                Box::pin(stop(&scopes, held)).await;
+                Box::pin(stop(&scopes, held, is_machine_stopping)).await;
                 if let Some(paths) = paths {
                     paths.release().await;
                 }
             }
+        }
+
+        if is_announced && scope.token().run_until_cancelled(logind.allow_shutdown()).await.is_some() {
+            return Err(AgentError::Part("the machine's shutdown was cancelled; the agent must restart".to_owned()));
         }
         ended
     })

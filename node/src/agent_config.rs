@@ -3,6 +3,7 @@
 pub(crate) mod fleet;
 pub(crate) mod network;
 pub(crate) mod paths;
+pub(crate) mod pods;
 
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ pub struct AgentConfig {
     /// The caller's own metrics, which `/metrics` serves after the node's.
     pub metrics: prometheus::Registry,
     pub paths: paths::PathSettings,
+    pub pods: pods::PodSettings,
     pub fleet: fleet::FleetSettings,
     pub network: network::NetworkSettings,
 }
@@ -66,6 +68,7 @@ impl AgentConfig {
             wireguard_key_lifetime: DEFAULT_KEY_LIFETIME,
             metrics: prometheus::Registry::new(),
             paths: paths::PathSettings::default(),
+            pods: pods::PodSettings::default(),
             fleet: fleet::FleetSettings::default(),
             network: network::NetworkSettings::default(),
         }

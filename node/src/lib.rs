@@ -30,7 +30,7 @@
 //! 6. `agent_config`
 //! 7. `claim`, `fencing`
 //! 8. `pod`, `registration`
-//! 9. `stats`
+//! 9. `stats`, `static_pods`
 //! 10. `eviction`, `server`, `pod_resources`
 //! 11. `agent`
 //! 12. `fleet`, `reset`
@@ -72,6 +72,7 @@ pub mod reset;
 pub mod runtime;
 mod seats;
 pub mod server;
+mod static_pods;
 mod stats;
 mod thresholds;
 mod trust;
@@ -83,6 +84,7 @@ pub use agent_config::AgentConfig;
 pub use agent_config::fleet::FleetSettings;
 pub use agent_config::network::NetworkSettings;
 pub use agent_config::paths::PathSettings;
+pub use agent_config::pods::PodSettings;
 #[expect(deprecated, reason = "released path")]
 pub use compat::agent::{options, options::Options, run, run_with};
 pub use config::{Config, RuntimeChoice};

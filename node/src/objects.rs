@@ -14,8 +14,10 @@ use quorate_env::Scope;
 pub use quorate_node_network::plain_service::PlainService;
 use tokio::sync::Notify;
 
-use self::followed::{Followed, Interest};
+use self::copies::Copies;
+use self::followed::{Followed, Interest, Kind, Reference};
 
+pub(crate) mod copies;
 pub mod followed;
 
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +54,10 @@ pub struct Objects {
     client: kube::Client,
     services: Store<PlainService>,
     followed: Followed,
+    /// From the previous agent, for use until the API has listed the Services.
+    cached_services: Arc<[Arc<PlainService>]>,
+    copies: Option<Arc<Copies>>,
+    accepts_stale: bool,
 }
 
 impl std::fmt::Debug for Objects {
@@ -76,7 +82,17 @@ impl Objects {
             }
         });
         let followed = Followed::new(client.clone(), scope.child("followed"));
-        Self { client, services, followed }
+        Self { client, services, followed, cached_services: Arc::default(), copies: None, accepts_stale: false }
+    }
+
+    /// A handle that records the Secrets and ConfigMaps that it reads.
+    pub(crate) fn with_cache(&self, copies: Arc<Copies>, services: Vec<Arc<PlainService>>) -> Self {
+        Self { copies: Some(copies), cached_services: services.into(), ..self.clone() }
+    }
+
+    /// A handle that may answer from those records while the API does not.
+    pub(crate) fn accepting_stale(&self, accepts_stale: bool) -> Self {
+        Self { accepts_stale, ..self.clone() }
     }
 
     /// The same Services, with other objects read through `client`.
@@ -94,21 +110,41 @@ impl Objects {
     }
 
     pub async fn config_map(&self, namespace: &str, name: &str) -> Result<ConfigMap, ObjectError> {
-        may_exist("configmap", name)?;
-        let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), namespace);
-        api.get(name).await.map_err(|source| object_error("configmap", name, source))
+        Box::pin(self.read(Kind::ConfigMap, "configmap", namespace, name)).await
     }
 
     pub async fn secret(&self, namespace: &str, name: &str) -> Result<Secret, ObjectError> {
-        may_exist("secret", name)?;
-        let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
-        api.get(name).await.map_err(|source| object_error("secret", name, source))
+        Box::pin(self.read(Kind::Secret, "secret", namespace, name)).await
+    }
+
+    async fn read<K>(&self, kind: Kind, noun: &'static str, namespace: &str, name: &str) -> Result<K, ObjectError>
+    where
+        K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
+        K: Clone + std::fmt::Debug + serde::Serialize + serde::de::DeserializeOwned,
+    {
+        may_exist(noun, name)?;
+        let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
+        let request = async { api.get_opt(name).await.map_err(|source| object_error(noun, name, source)) };
+
+        let found = match &self.copies {
+            Some(copies) => {
+                let reference = Reference { kind, namespace: namespace.to_owned(), name: name.to_owned() };
+                copies.read(&reference, self.accepts_stale, Box::pin(request)).await?
+            }
+            None => request.await?,
+        };
+        found.ok_or_else(|| ObjectError::NotFound { kind: noun, name: name.to_owned() })
+    }
+
+    pub(crate) fn all_services(&self) -> Vec<Arc<PlainService>> {
+        // A list has the API's own Service at least.
+        if self.services.is_empty() { self.cached_services.to_vec() } else { self.services.state() }
     }
 
     /// The services whose addresses a pod of `namespace` finds in its environment: by name, the API's own first.
     pub fn services(&self, namespace: &str) -> BTreeMap<String, Arc<PlainService>> {
         let mut found = BTreeMap::new();
-        for service in self.services.state() {
+        for service in self.all_services() {
             let (Some(name), Some(place)) = (&service.metadata.name, &service.metadata.namespace) else { continue };
             let is_api = place == "default" && name == "kubernetes";
             if place == namespace || (is_api && !found.contains_key(name)) {

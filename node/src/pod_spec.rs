@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 
 pub mod expansion;
 pub mod fields;
+pub(crate) mod origin;
 pub(crate) mod resources;
 pub(crate) mod state;
 
@@ -201,6 +202,7 @@ pub fn grace(pod: &Pod) -> Duration {
 /// Whether the machine needs the pod: such pods end last, and are not given up for want of room.
 pub fn is_critical(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.priority).is_some_and(|priority| priority >= SYSTEM_CRITICAL_PRIORITY)
+        || origin::is_static(pod)
 }
 
 /// How firmly a pod's resources are promised to it; chooses its cgroup.

@@ -61,6 +61,8 @@ const DECLARED_FEATURES: [&str; 3] = [
 /// A plugin whose devices flap causes at most one report in this time.
 const DEVICES_SETTLE: Duration = Duration::from_millis(500);
 const CHANGES_SETTLE: Duration = Duration::from_secs(2);
+/// The kubelet's message in the Ready condition, which the taint eviction controller acts on.
+pub(crate) const SHUTTING_DOWN: &str = "node is shutting down";
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 
@@ -93,6 +95,7 @@ pub struct Registration {
     /// Why the node is not ready for good.
     never_ready: Option<&'static str>,
     claim: Option<Arc<Claim>>,
+    is_shutting_down: Option<tokio::sync::watch::Receiver<bool>>,
 }
 
 impl std::fmt::Debug for Registration {
@@ -140,6 +143,7 @@ impl Registration {
             is_in_large_cluster: AtomicBool::new(false),
             never_ready: None,
             claim: None,
+            is_shutting_down: None,
         }
     }
 
@@ -164,6 +168,10 @@ impl Registration {
 
     pub(crate) fn with_claim(self, claim: Arc<Claim>) -> Self {
         Self { claim: Some(claim), ..self }
+    }
+
+    pub(crate) fn with_shutdown(self, is_shutting_down: tokio::sync::watch::Receiver<bool>) -> Self {
+        Self { is_shutting_down: Some(is_shutting_down), ..self }
     }
 
     pub(crate) fn watching(self, node: OwnNode) -> Self {
@@ -319,6 +327,7 @@ impl Registration {
             known.map(|status| Reported { stored: own_fields(&status), status, at: Timestamp::UNIX_EPOCH });
         let mut interval = self.env.clock.interval(if self.is_in_fleet { FLEET_STATUS_PERIOD } else { STATUS_PERIOD });
         let mut changes = self.watched.clone().filter(|_| self.is_in_fleet);
+        let mut shutdown = self.is_shutting_down.clone();
         let mut pressure = self.evicting.clone();
         let mut listings = self.devices.as_ref().map(|devices| devices.listings());
         self.events.record(node_reference(&self.config.name), Level::Normal, "Starting", "Starting kubelet.".into());
@@ -347,6 +356,7 @@ impl Registration {
                 Some(()) = async { changes.as_mut()?.changed().await.ok() } => self.env.clock.sleep(CHANGES_SETTLE).await,
                 () = ready_changes => {}
                 Some(()) = async { pressure.as_mut()?.changed().await.ok() } => {}
+                Some(()) = async { shutdown.as_mut()?.changed().await.ok() } => {}
                 Some(()) = async { listings.as_mut()?.changed().await.ok() } => self.env.clock.sleep(DEVICES_SETTLE).await,
             }
         }
@@ -564,6 +574,7 @@ impl Registration {
             let (reason, message) = if holds { yes } else { no };
             condition(now, last, kind, holds, reason, message.to_owned())
         };
+        let shutdown = self.is_shutting_down.as_ref().filter(|is_shutting_down| *is_shutting_down.borrow());
         vec![
             pressed(
                 "MemoryPressure",
@@ -586,7 +597,7 @@ impl Registration {
                 ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
                 ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
             ),
-            match not_ready {
+            match shutdown.map(|_| SHUTTING_DOWN.to_owned()).or(not_ready) {
                 None => condition(now, last, "Ready", true, "KubeletReady", "kubelet is posting ready status".into()),
                 Some(why) => condition(now, last, "Ready", false, "KubeletNotReady", why),
             },

@@ -19,7 +19,8 @@ use crate::volumes::tmpfs;
 use crate::{agent, kubelet_paths, netlink};
 
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
-const OWN: [&str; 13] = [
+const OWN: [&str; 14] = [
+    agent::cache::DIRECTORY,
     "pods",
     "logs",
     "cni",

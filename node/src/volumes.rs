@@ -227,6 +227,14 @@ impl Volumes {
         join_all(each).await.into_iter().collect()
     }
 
+    /// Uses the volumes of a running pod as the previous agent left them, which needs neither the API nor a driver.
+    pub(crate) async fn adopt(&self, pod: &Arc<Pod>) -> Result<(), VolumeError> {
+        let uid = PodKey::of(pod).uid;
+
+        self.persistent.iter().for_each(|persistent| persistent.adopt(&uid));
+        self.layout.add(&uid, pod, self.pod_dir(&uid).join("volumes")).await
+    }
+
     async fn set_up_counted(
         &self,
         pod: &Arc<Pod>,

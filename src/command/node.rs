@@ -92,7 +92,7 @@ async fn start(
     let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &data_dir, without: &flags.without };
     let mut config = node_agent::config(&flags.agent, &place, &membership)?;
     config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
-    let keeps_pods = flags.agent.containerd_address.is_some();
+    let keeps_pods = node_agent::keeps_pods(&flags.agent);
     upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);
     Ok(node_agent::start(config, client, env, agent))
 }

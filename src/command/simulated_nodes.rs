@@ -113,7 +113,7 @@ fn check_unused(flags: &Node) -> anyhow::Result<()> {
         ("--allow-upgrades", flags.common.allow_upgrades),
         ("--without", !flags.without.is_empty()),
     ];
-    match flags::first_given(given.into_iter().chain(agent.fleet.of_one_machine())) {
+    match flags::first_given(given.into_iter().chain(agent.fleet.of_one_machine()).chain(agent.lifecycle.given())) {
         Some(flag) => bail!("{flag}: --simulated-nodes have no containers, files, address or server; leave {flag} out"),
         None => Ok(()),
     }

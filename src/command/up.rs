@@ -35,7 +35,7 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
         let own_node = has_node(flags)
-            .then(|| OwnNode { name: place.name.clone(), keeps_pods: flags.node.containerd_address.is_some() });
+            .then(|| OwnNode { name: place.name.clone(), keeps_pods: node_agent::keeps_pods(&flags.node) });
         upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
         let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;

@@ -117,9 +117,12 @@ pub(crate) struct ApiFlags {
     /// Where LoadBalancer Services get their addresses; give every member the same value.
     #[arg(long, value_name = "SOURCE", value_enum, default_value = "none")]
     pub load_balancer: LoadBalancer,
-    /// Replace a zone's pods as soon as all its nodes are unreachable (after 40 s), not five minutes later; the same on all members.
+    /// Replace a zone's pods as soon as all its nodes are unreachable, not five minutes later; the same on all members.
     #[arg(long)]
     pub zone_failover: bool,
+    /// How long a node may be silent before it counts as unreachable, at least 20s; the same on all members.
+    #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = crate::flags::node_pods::node_grace)]
+    pub node_monitor_grace_period: std::time::Duration,
     /// Never detach a disk from a node that is not ready, unless it has the out-of-service taint; the same on all members.
     #[arg(long)]
     pub disable_force_detach_on_timeout: bool,
@@ -256,7 +259,7 @@ pub(crate) struct NodeFlags {
     /// Where the node serves logs, exec and metrics [default: 10250; a simulated node takes any free port if that is taken].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub node_port: Option<u16>,
-    /// The grace period, hooks included, of pods in the node's own containerd at shutdown. The last third is for
+    /// The grace period, hooks included, of pods when their node shuts down. The last third is for
     /// critical pods; 0 kills them.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = crate::flags::duration)]
     pub shutdown_grace_period: std::time::Duration,
@@ -271,6 +274,8 @@ pub(crate) struct NodeFlags {
     pub eviction_hard: quorate_node::eviction::Thresholds,
     #[command(flatten)]
     pub pods: crate::flags::pod::PodFlags,
+    #[command(flatten)]
+    pub lifecycle: crate::flags::node_pods::LifecycleFlags,
     #[command(flatten)]
     pub paths: crate::flags::node_paths::PathFlags,
     #[command(flatten)]

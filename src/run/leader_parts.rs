@@ -76,6 +76,7 @@ struct Parts {
     without_local_storage: bool,
     load_balancer_nodes: bool,
     zone_failover: bool,
+    node_grace: std::time::Duration,
     without_forced_detach: bool,
     env: Env,
 }
@@ -106,6 +107,7 @@ pub(crate) fn start(
         without_local_storage: !with(Part::LocalStorage),
         load_balancer_nodes: flags.load_balancer == LoadBalancer::Nodes,
         zone_failover: flags.zone_failover,
+        node_grace: flags.node_monitor_grace_period,
         without_forced_detach: flags.disable_force_detach_on_timeout,
         env: env.clone(),
     };
@@ -246,6 +248,7 @@ impl Parts {
             settings.without_local_storage = self.without_local_storage;
             settings.load_balancer_nodes = self.load_balancer_nodes;
             settings.zone_failover = self.zone_failover;
+            settings.node_grace = self.node_grace;
             settings.without_forced_detach = self.without_forced_detach;
             let part = scope.child("controllers");
             quorate_apiserver::signers::start(&self.server, fence, &part);

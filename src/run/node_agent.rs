@@ -38,6 +38,12 @@ pub(crate) fn runtime_kind(flags: &NodeFlags) -> RuntimeKind {
     flags.runtime.unwrap_or(default)
 }
 
+/// Whether pods outlive a restart of the agent.
+pub(crate) fn keeps_pods(flags: &NodeFlags) -> bool {
+    flags.containerd_address.is_some()
+        || (flags.lifecycle.keeps_pods() && runtime_kind(flags) == RuntimeKind::Containerd)
+}
+
 /// A machine that was made anew may still be shown by the API as it was before; nobody may take its name until that is over.
 pub(crate) async fn join(joining: &Joining, env: &Env) -> Result<Membership, JoinError> {
     let (deadline, mut is_told) = (env.clock.now() + NAME_LIMIT, false);
@@ -90,6 +96,7 @@ pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     }
     check_runtime(flags, nix::unistd::geteuid().is_root())?;
     let is_simulated = runtime_kind(flags) != RuntimeKind::Containerd;
+    flags.lifecycle.check(is_simulated)?;
     flags.paths.check(is_simulated)?;
     flags.fleet.check(is_simulated)?;
     flags.network.check(is_simulated, address(flags))?;
@@ -149,6 +156,7 @@ pub(crate) fn check_unused(flags: &NodeFlags) -> anyhow::Result<()> {
         shutdown_grace_period,
         eviction_hard,
         pods,
+        lifecycle,
         paths,
         fleet,
         network,
@@ -169,7 +177,7 @@ pub(crate) fn check_unused(flags: &NodeFlags) -> anyhow::Result<()> {
         ("--wireguard-key-lifetime", wireguard_key_lifetime.is_some()),
         ("--labels", !labels.is_empty()),
     ];
-    let groups = [paths.given(), fleet.given(), network.given()].concat();
+    let groups = [lifecycle.given(), paths.given(), fleet.given(), network.given()].concat();
     match flags::first_given(given.into_iter().chain(pods.given()).chain(groups)) {
         Some(flag) => bail!(
             "{flag}: --hub, --runtime none and --without node start no node that would use it; leave out either {flag} or those"
@@ -289,6 +297,7 @@ pub(crate) fn with_settings(node: Config, flags: &NodeFlags, without: &[Part]) -
     config.wireguard_key_lifetime = flags.wireguard_key_lifetime.unwrap_or(config.wireguard_key_lifetime);
     config.drain_delay = flags.pods.drain_delay();
     config.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
+    flags.lifecycle.apply(&mut config);
     flags.paths.apply(&mut config)?;
     flags.fleet.apply(&mut config)?;
     flags.network.apply(&mut config);

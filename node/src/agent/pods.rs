@@ -1,15 +1,29 @@
 //! Starts eviction, the pods' workers and the node's server.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Pod;
+use quorate_env::{Env, Scope};
+
 use super::Scopes;
+use super::cache::{Snapshot, Writer};
 use super::retry::Patience;
+use super::start::running_sandboxes;
 use crate::agent_config::AgentConfig;
+use crate::events::Recorder;
 use crate::eviction;
+use crate::footprint::Footprint;
+use crate::objects::Objects;
+use crate::objects::copies::Copies;
+use crate::own_node::OwnNode;
 use crate::pod::manager;
 use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
+use crate::pod_spec::origin::is_static;
+use crate::runtime::Runtime;
 use crate::server;
+use crate::static_pods::{self, mirror};
 
 pub(super) async fn start_pods(
     runner: PodRunner,
@@ -17,7 +31,7 @@ pub(super) async fn start_pods(
     settings: &AgentConfig,
     listener: Option<server::Listener>,
     scopes: &Scopes,
-) -> manager::Control {
+) -> (manager::Pods, manager::Control) {
     let mut patience = Patience::new("the runtime does not list its images", &runner.env);
     while let Err(error) =
         eviction::start(runner.clone(), shared.clone(), settings.eviction.clone(), &scopes.pods).await
@@ -28,8 +42,64 @@ pub(super) async fn start_pods(
     let PodRunner { config, env, client, runtime, host, .. } = runner;
     tracing::info!(node = %config.name, "node agent started");
     if let Some(listener) = listener {
-        let node = server::Node { config, env, scope: scopes.node.clone(), client, runtime, pods };
+        let node = server::Node { config, env, scope: scopes.node.clone(), client, runtime, pods: pods.clone() };
         server::serve(node, server::Sources::new(host, settings), listener);
     }
-    control
+    (pods, control)
+}
+
+/// The pods that a node with real containers knows of before the API has answered.
+pub(super) struct LocalPods {
+    cached: Vec<Arc<Pod>>,
+    copies: Arc<Copies>,
+    manifest_path: Option<PathBuf>,
+    /// Whether there is anything to run without the API.
+    pub can_start_offline: bool,
+}
+
+impl LocalPods {
+    /// Also makes `objects` use the cache.
+    pub(super) async fn load(settings: &AgentConfig, objects: &mut Objects, events: &Recorder, env: &Env) -> Self {
+        let root = &settings.node.root_dir;
+        let cached = Snapshot::load(root, &settings.node.name, events).await;
+        let manifest_path = settings.pods.manifest_path.clone();
+
+        // The first start takes over what a kubelet has left in the Node, and so needs the API.
+        let is_first_start = matches!(Footprint::load(root).await, Ok(None));
+        let can_start_offline = !is_first_start && (manifest_path.is_some() || !cached.pods.is_empty());
+
+        let copies = Arc::new(Copies::new(cached.objects, env.clock.clone()));
+        *objects = objects.with_cache(copies.clone(), cached.services);
+        Self { cached: cached.pods, copies, manifest_path, can_start_offline }
+    }
+
+    /// Hands the pods to `shared`, and keeps the cache from now on.
+    pub(super) async fn start(self, runner: &PodRunner, shared: &Arc<Shared>, node: OwnNode, scope: &Scope) {
+        let mut pods = self.cached;
+        if let Some(directory) = &self.manifest_path {
+            static_pods::start(directory, &pods, runner, shared, scope).await;
+        }
+        scope.spawn_lasting_until_cancelled("mirror-pods", mirror::run(runner.clone(), shared.clone(), node));
+
+        // The cache may lag. A pod that no longer has its sandbox may have been deleted, and run elsewhere.
+        pods.retain(|pod| shared.is_offline() || is_static(pod));
+        if let Runtime::Cri(runtime) = &runner.runtime
+            && !pods.is_empty()
+        {
+            let sandboxes = running_sandboxes(runtime, &runner.env).await;
+            pods.retain(|pod| sandboxes.iter().any(|sandbox| pod.metadata.uid.as_ref() == Some(&sandbox.uid)));
+        }
+        shared.pods.restore(pods);
+
+        let writer = Writer {
+            root: runner.config.root_dir.clone(),
+            node: runner.config.name.clone(),
+            shared: shared.clone(),
+            objects: runner.objects.clone(),
+            copies: self.copies,
+            events: runner.events.clone(),
+            clock: runner.env.clock.clone(),
+        };
+        writer.start(scope);
+    }
 }

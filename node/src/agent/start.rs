@@ -3,14 +3,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::future::try_join3;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use quorate_env::Env;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::plugins::Plugins;
-use super::pods::start_pods;
+use super::pods::{LocalPods, start_pods};
+use super::progress::ApiProgress;
 use super::retry::Patience;
 use super::{AgentError, Held, Machine, Scopes, take_network};
 use crate::agent_config::AgentConfig;
@@ -51,7 +53,7 @@ pub(super) async fn start(
     fencing::advertise(&mut settings, &env).await;
     let config = Arc::new(settings.node.clone());
     let events = Recorder::start(&config.name, client.clone(), &env, &scopes.node);
-    let objects = Objects::start(client.clone(), &scopes.node);
+    let mut objects = Objects::start(client.clone(), &scopes.node);
     let resources = NodeResources::measure(&config, settings.fleet.reserved()).await?;
     resources.check().map_err(AgentError::Part)?;
     let rest = resources.allocatable();
@@ -65,46 +67,98 @@ pub(super) async fn start(
     let fencing = Enforcement::start(&settings, cgroups, &client, &events, &env, &scopes.node).await;
     held.network = host.is_some().then(take_network).transpose()?;
     let runtime = connect_runtime(&settings, &env, scopes, &client, held).await?;
-    held.machine =
-        host.clone().map(|host| Machine { config: config.clone(), env: env.clone(), runtime: runtime.clone(), host });
+    held.machine = host.clone().map(|host| Machine {
+        config: config.clone(),
+        env: env.clone(),
+        runtime: runtime.clone(),
+        host,
+        own_node: own_node.clone(),
+    });
     launch_runtime(&config, &runtime, scopes, held).await?;
     settings.on_runtime_started.inspect(|notify| notify());
     let health = Arc::new(RuntimeHealth::new(&config));
     let seen = (runtime.clone(), health.clone(), resources.capacity.clone());
     let shared = Arc::new(Shared::new(settings.drain_delay));
+    shared.taken.lock().allowed_unsafe_sysctls.clone_from(&settings.pods.allowed_unsafe_sysctls);
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
             .with_settings(&settings.fleet, &resources)
             .with_devices(devices.clone())
             .with_pressure(shared.pressure.subscribe())
-            .watching(own_node)
+            .watching(own_node.clone())
+            .with_shutdown(held.is_shutting_down.subscribe())
             .with_claim(claim.clone());
-    claim.acquire(&scopes.node).await;
-    let registered = registration.register().await;
+
+    let mut local = None;
     if host.is_some() {
-        let plugins = Plugins { devices: devices.clone(), csi, scope: scopes.node.clone() };
-        Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, &registered, shared.clone(), &env.clock)).await;
+        local = Some(LocalPods::load(&settings, &mut objects, &events, &env).await);
     }
-    registration.start(registered.status, &scopes.node);
-    let mut foreign_pods = None;
-    if let (Some(host), Runtime::Cri(cri)) = (&host, &runtime) {
-        let network = network_config(&settings, &runtime, &health, &env).await?;
-        if cri.uses_systemd_cgroups().await? {
-            host.cgroups.use_systemd();
-        }
-        host.cgroups.limit_pods(resources.limits(), &config.root_dir, &config.name, &events, &scopes.node).await;
-        foreign_pods = start_network(&settings, network, cri, &env, scopes, &client).await?;
-        logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
-    }
-    objects.wait_for_services().await;
-    let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone());
-    let images = with_credentials(images, &settings, &runtime, &env, scopes).await;
+    let api = ApiProgress::new(local.as_ref().is_some_and(|local| local.can_start_offline), &env);
+    let plugins = host.is_some().then(|| Plugins { devices: devices.clone(), csi, scope: scopes.node.clone() });
+    let images = Images::new(runtime.clone(), objects.accepting_stale(true), events.clone(), env.clone());
+    let foreign_pods = None;
     let runner =
         PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing, foreign_pods, devices };
-    held.pods = Some(Box::pin(start_pods(runner, shared, &settings, listener, scopes)).await);
+    let PodRunner { config, env, runtime, .. } = &runner;
+
+    let register = async {
+        claim.acquire(&scopes.node).await;
+        let registered = registration.register().await;
+        if let Some(plugins) = plugins {
+            Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, &registered, shared.clone(), &env.clock)).await;
+        }
+        registration.start(registered.status, &scopes.node);
+        api.registered.cancel();
+        Ok(())
+    };
+
+    let (machine_in, machine_ready) = oneshot::channel();
+    let connect = async {
+        api.wait_for(&api.registered).await;
+        if let (Some(host), Runtime::Cri(cri)) = (&runner.host, runtime) {
+            let network = network_config(&settings, runtime, &health, env).await?;
+            prepare_machine(host, cri, &resources, &runner, scopes).await?;
+            start_network(network, machine_in, cri, &runner, scopes).await?;
+        } else {
+            drop(machine_in);
+        }
+        api.await_lists(&runner.objects, &shared).await;
+        Ok::<(), AgentError>(())
+    };
+
+    let run_pods = async {
+        let foreign_pods = machine_ready.await.ok().flatten();
+        api.await_online(&shared).await;
+        let images = with_credentials(runner.images.clone(), &settings, runtime, env, scopes).await;
+        let runner = PodRunner { images, foreign_pods, ..runner.clone() };
+        if let Some(local) = local {
+            local.start(&runner, &shared, own_node, &scopes.pods).await;
+        }
+        held.pods = Some(Box::pin(start_pods(runner, shared.clone(), &settings, listener, scopes)).await);
+        Ok(())
+    };
+
+    try_join3(Box::pin(register), Box::pin(connect), Box::pin(run_pods)).await?;
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
     scopes.node.spawn_until_cancelled("network-ready", async move { network_ready_in.closed().await });
+    Ok(())
+}
+
+async fn prepare_machine(
+    host: &HostParts,
+    cri: &CriRuntime,
+    resources: &NodeResources,
+    runner: &PodRunner,
+    scopes: &Scopes,
+) -> Result<(), AgentError> {
+    let PodRunner { config, env, runtime, events, .. } = runner;
+    if cri.uses_systemd_cgroups().await? {
+        host.cgroups.use_systemd();
+    }
+
+    host.cgroups.limit_pods(resources.limits(), &config.root_dir, &config.name, events, &scopes.node).await;
+    logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     Ok(())
 }
 
@@ -140,32 +194,38 @@ async fn with_credentials(
         .with_verifier(verifier.await)
 }
 
+/// Returns when the network's rules are in force, which may need the API. Pods can start once `ready` is used or dropped.
 async fn start_network(
-    settings: &AgentConfig,
     mut network: network::Settings,
+    ready: oneshot::Sender<Option<ForeignPods>>,
     runtime: &CriRuntime,
-    env: &Env,
+    runner: &PodRunner,
     scopes: &Scopes,
-    client: &kube::Client,
-) -> Result<Option<ForeignPods>, AgentError> {
-    Footprint::of(&settings.node, &network).save(&settings.node.root_dir).await;
+) -> Result<(), AgentError> {
+    let PodRunner { config, env, client, .. } = runner;
+    Footprint::of(config, &network).save(&config.root_dir).await;
     if network.without.pod_network && !network.without.policy {
         network.sandboxes = running_sandboxes(runtime, env).await.into_iter().map(Into::into).collect();
     }
+
+    // Our own CNI plugin makes a pod wait for its policies. On another plugin's network the pod's worker does.
+    let ready = network.without.pod_network.then_some(ready);
     let handle = network::start(network, env, &scopes.network, client.clone()).await?;
+    if let Some(ready) = ready {
+        drop(ready.send(handle.foreign_pods.clone()));
+    }
     if let Err(error) = handle.loaded().await {
         tracing::debug!(%error, "the network has stopped while it was loading");
     }
-    let foreign_pods = handle.foreign_pods.clone();
     // The network stops with its last handle, and without the pod network no CNI server holds one.
     scopes.network.spawn_until_cancelled("handle", async move {
         let _handle = handle;
         std::future::pending::<()>().await;
     });
-    Ok(foreign_pods)
+    Ok(())
 }
 
-async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<Sandbox> {
+pub(super) async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<Sandbox> {
     let mut patience = Patience::new("the runtime does not list its pods", env);
     loop {
         match runtime.ready_sandboxes().await {

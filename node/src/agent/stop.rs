@@ -3,18 +3,26 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
 use quorate_env::Scope;
 
-use super::{DRAIN_LIMIT, Held, Machine, PART_LIMIT, Scopes};
+use super::{DRAIN_LIMIT, Held, Machine, PART_LIMIT, Scopes, cache};
+use crate::config::RuntimeChoice;
 use crate::footprint::Footprint;
 use crate::network;
 use crate::pod::manager;
+use crate::registration::SHUTTING_DOWN;
 use crate::runtime::PodObservation;
 
 /// Pods that the machine needs have this part of the grace to themselves, after all others.
 const CRITICAL_PART: u32 = 3;
 /// What reporting a pod's end may take after the end itself.
 const FAREWELL_SLACK: Duration = Duration::from_secs(2);
+/// How long the API may take to show that the node is shutting down. Pods stop meanwhile.
+const ANNOUNCE_LIMIT: Duration = Duration::from_secs(3);
+/// How long the control plane gets to delete the stopped pods that it replaces, so that the node can confirm that.
+const EVICTION_WAIT: Duration = Duration::from_secs(1);
 
 /// What drivers may take to unstage the disks of the pods that have exited.
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
@@ -30,23 +38,26 @@ pub(super) async fn leave(scopes: &Scopes) {
 
 /// Pods of a private runtime end with it, and those that are kept up run again with the next one. Those of somebody else's
 /// runtime go on without the agent, and keep what they need of the node: cgroups, addresses, routes and rules.
-pub(super) async fn stop(scopes: &Scopes, held: Held) {
-    let is_private = held.private.is_some();
-    if let (true, Some(machine), Some(pods)) = (is_private, &held.machine, &held.pods) {
-        farewell(machine, pods).await;
+/// All of them end if the machine does.
+pub(super) async fn stop(scopes: &Scopes, held: Held, is_machine_stopping: bool) {
+    let stops_pods = held.private.is_some() || is_machine_stopping;
+    if let (true, Some(machine), Some((pods, control))) = (stops_pods, &held.machine, &held.pods) {
+        held.is_shutting_down.send_replace(true);
+        tokio::join!(await_not_ready(machine), farewell(machine, pods, control));
     }
     close(&scopes.pods).await;
     close(&scopes.node).await;
-    if let Some(machine) = held.machine.as_ref().filter(|_| is_private)
+    if let Some(machine) = held.machine.as_ref().filter(|_| stops_pods)
         && machine.env.clock.timeout(KILL_LIMIT, Box::pin(stop_pods(machine))).await.is_err()
     {
         tracing::warn!("not all pods could be stopped in time");
     }
     let unneeded = match &held.machine {
-        Some(machine) if is_private || Box::pin(has_no_pods(machine)).await => Some(machine),
+        Some(machine) if stops_pods || Box::pin(has_no_pods(machine)).await => Some(machine),
         Some(_) | None => None,
     };
     if let Some(machine) = unneeded {
+        cache::discard(&machine.config.root_dir).await;
         crate::dns::standby::dismiss(&machine.config.network_dir()).await;
     }
     close(&scopes.network).await;
@@ -66,8 +77,21 @@ pub(super) async fn stop(scopes: &Scopes, held: Held) {
     }
 }
 
+async fn await_not_ready(machine: &Machine) {
+    let is_shown = |node: &Node| {
+        let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        conditions.any(|condition| condition.message.as_deref() == Some(SHUTTING_DOWN))
+    };
+    let mut node = machine.own_node.clone();
+    let shown = async { drop(node.wait_for(|node| node.as_deref().is_none_or(is_shown)).await) };
+
+    if machine.env.clock.timeout(ANNOUNCE_LIMIT, shown).await.is_err() {
+        tracing::info!("the API does not show the shutdown; the node may stay Ready until its Lease expires");
+    }
+}
+
 /// As at a machine's shutdown: hooks and grace for all pods, bounded, those that the machine needs last.
-async fn farewell(machine: &Machine, pods: &manager::Control) {
+async fn farewell(machine: &Machine, pods: &manager::Pods, control: &manager::Control) {
     let whole = machine.config.shutdown_grace;
     let critical = whole / CRITICAL_PART;
     for (is_critical, grace) in [(false, whole.saturating_sub(critical)), (true, critical)] {
@@ -76,7 +100,19 @@ async fn farewell(machine: &Machine, pods: &manager::Control) {
         }
         tracing::info!(critical = is_critical, "pods have {grace:.1?} to exit");
         let limit = grace.saturating_add(FAREWELL_SLACK);
-        if machine.env.clock.timeout(limit, pods.leave(is_critical, grace)).await.is_err() {
+        let stopped = async {
+            control.leave(is_critical, grace).await;
+
+            let remaining = pods.all();
+            let mut stopped = remaining.iter().filter(|pod| crate::pod::is_critical(pod) == is_critical);
+            if stopped
+                .any(|pod| !manager::is_over(pod) && pod.owner_references().iter().any(|it| it.kind != "DaemonSet"))
+            {
+                machine.env.clock.sleep(EVICTION_WAIT).await;
+                control.leave(is_critical, grace).await;
+            }
+        };
+        if machine.env.clock.timeout(limit, stopped).await.is_err() {
             tracing::warn!(critical = is_critical, "not all pods terminated in time");
         }
         // Drivers are critical pods as a rule, so they still run the first time.
@@ -129,7 +165,9 @@ async fn stop_pods(machine: &Machine) {
             return;
         }
     };
-    join_all(observed.iter().map(|(uid, pod)| stop_pod(machine, uid, pod))).await;
+    let is_shared = machine.config.runtime != RuntimeChoice::Private;
+    let ours = observed.iter().filter(|(_, pod)| manager::is_ours(pod, &machine.config.name, is_shared));
+    join_all(ours.map(|(uid, pod)| stop_pod(machine, uid, pod))).await;
 }
 
 async fn stop_pod(machine: &Machine, uid: &str, pod: &PodObservation) {

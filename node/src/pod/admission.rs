@@ -20,6 +20,8 @@ use crate::pod_spec::resources::from_claim;
 const OS: &str = "linux";
 const OS_LABEL: &str = "kubernetes.io/os";
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
+const NAMESPACED_SYSCTLS: [(&str, &str); 5] =
+    [("kernel.shm*", "ipc"), ("kernel.msg*", "ipc"), ("kernel.sem", "ipc"), ("fs.mqueue.*", "ipc"), ("net.*", "net")];
 const SAFE_IPC_SYSCTL: &str = "kernel.shm_rmid_forced";
 /// Of kernels since 5.15.
 const SAFE_NET_SYSCTLS: [&str; 13] = [
@@ -63,7 +65,10 @@ pub struct Machine {
 
 /// The pods that the node has taken, by uid, and what each keeps of it.
 #[derive(Debug, Default)]
-pub struct Taken(BTreeMap<String, Share>);
+pub struct Taken {
+    shares: BTreeMap<String, Share>,
+    pub(crate) allowed_unsafe_sysctls: Vec<String>,
+}
 
 /// A deferred resize. The smallest rank is served first: by priority, then Guaranteed pods, then by the time of asking.
 #[derive(Debug)]
@@ -98,7 +103,7 @@ impl Taken {
         let mut pod = pod.clone();
         super::resize::Sizes::reported(&pod).apply_to(&mut pod);
         match Share::of(&pod, &fields(&pod)) {
-            Ok(share) => drop(self.0.insert(uid.to_owned(), share)),
+            Ok(share) => drop(self.shares.insert(uid.to_owned(), share)),
             Err(error) => tracing::warn!(%error, uid, "what a pod takes of the node is not counted"),
         }
     }
@@ -106,7 +111,7 @@ impl Taken {
     /// Take the pod if the node, as the API has shown it last, can have it beside the others.
     pub fn judge(&mut self, uid: &str, pod: &Pod, node: Option<&Node>, machine: Machine) -> Result<(), Refusal> {
         let fields = fields(pod);
-        check_features(pod, machine)?;
+        self.check_features(pod, machine)?;
         node.map_or(Ok(()), |node| check_groups_policy(pod, node))?;
         let share =
             Share::of(pod, &fields).map_err(|error| Refusal::new("UnexpectedAdmissionError", error.to_string()))?;
@@ -114,12 +119,16 @@ impl Taken {
             self.check_resources(&share, node)?;
             check_placement(&fields, node)?;
         }
-        if self.0.values().flat_map(|other| &other.ports).any(|held| share.ports.iter().any(|p| p.conflicts_with(held)))
+        if self
+            .shares
+            .values()
+            .flat_map(|other| &other.ports)
+            .any(|held| share.ports.iter().any(|p| p.conflicts_with(held)))
         {
             return Err(Refusal::predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
         }
         node.map_or(Ok(()), |node| check_taints(&fields, node))?;
-        self.0.insert(uid.to_owned(), share);
+        self.shares.insert(uid.to_owned(), share);
         Ok(())
     }
 
@@ -134,16 +143,18 @@ impl Taken {
                 format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
             return Err(Refusal::new("Infeasible", message));
         }
-        let waiting = || self.0.iter().filter_map(|(uid, share)| Some((uid, share.deferred.as_ref()?)));
+        let waiting = || self.shares.iter().filter_map(|(uid, share)| Some((uid, share.deferred.as_ref()?)));
         let next = waiting().map(|(_, other)| other.rank.2 + 1).max().unwrap_or(0);
         let rank = (Reverse(spec(pod).priority.unwrap_or(0)), qos(pod) != Qos::Guaranteed, asked.unwrap_or(next));
-        let grows =
-            self.0.get(uid).is_some_and(|own| limits.iter().any(|(name, _)| wanted.get(name) > own.requests.get(name)));
+        let grows = self
+            .shares
+            .get(uid)
+            .is_some_and(|own| limits.iter().any(|(name, _)| wanted.get(name) > own.requests.get(name)));
         let yields = grows
             && waiting().any(|(other, its)| its.rank < rank && self.shortage(other, &its.wanted, limits).is_none());
         let message = self.shortage(uid, &wanted, limits);
         let message = message.or_else(|| yields.then(|| "Another pod's resize comes first".to_owned()));
-        if let Some(share) = self.0.get_mut(uid) {
+        if let Some(share) = self.shares.get_mut(uid) {
             if message.is_some() {
                 share.deferred = Some(Deferred { rank, wanted });
             } else {
@@ -155,23 +166,28 @@ impl Taken {
 
     /// Forgets a pod's deferred resize. Returns its place in the order of asking.
     pub(super) fn withdraw_resize(&mut self, uid: &str) -> Option<u64> {
-        Some(self.0.get_mut(uid)?.deferred.take()?.rank.2)
+        Some(self.shares.get_mut(uid)?.deferred.take()?.rank.2)
     }
 
     /// Why a pod cannot grow to `wanted` beside the others.
     fn shortage(&self, uid: &str, wanted: &Resources, limits: [(&str, i64); 2]) -> Option<String> {
         limits.into_iter().find_map(|(name, capacity)| {
-            let others = self.0.iter().filter(|(other, _)| *other != uid);
+            let others = self.shares.iter().filter(|(other, _)| *other != uid);
             let used = others.fold(0, |sum: i64, (_, share)| sum.saturating_add(share.requests.get(name)));
-            let (requested, held) = (wanted.get(name), self.0.get(uid).map_or(0, |share| share.requests.get(name)));
+            let (requested, held) = (wanted.get(name), self.shares.get(uid).map_or(0, |share| share.requests.get(name)));
             (requested > held && requested > capacity.saturating_sub(used)).then(|| {
                 format!("Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}")
             })
         })
     }
 
+    /// Whether the node can run the pod at all, whatever else it runs.
+    pub(crate) fn check_features(&self, pod: &Pod, machine: Machine) -> Result<(), Refusal> {
+        check_features(pod, machine, &self.allowed_unsafe_sysctls)
+    }
+
     pub fn release(&mut self, uid: &str) {
-        self.0.remove(uid);
+        self.shares.remove(uid);
     }
 
     fn check_resources(&self, share: &Share, node: &Node) -> Result<(), Refusal> {
@@ -182,7 +198,7 @@ impl Taken {
         let allocatable = Resources::from_json(Some(&json!(listed)))
             .map_err(|error| Refusal::new("InvalidNodeInfo", error.to_string()))?;
         let mut used = Resources::default();
-        self.0.values().for_each(|other| used.add(&other.requests));
+        self.shares.values().for_each(|other| used.add(&other.requests));
         let known = [PODS, CPU, MEMORY, EPHEMERAL_STORAGE];
         let others = share.requests.iter().map(|(name, _)| name).filter(|name| !known.contains(name));
         // Devices that the node does not know may be the cluster's.
@@ -244,7 +260,7 @@ pub(super) fn check_pressure(pod: &Pod, pressure: Pressure) -> Result<(), Refusa
     Err(Refusal::new("Evicted", format!("The node had condition: [{}]. ", conditions.join(" "))))
 }
 
-fn check_features(pod: &Pod, machine: Machine) -> Result<(), Refusal> {
+fn check_features(pod: &Pod, machine: Machine, unsafe_sysctls: &[String]) -> Result<(), Refusal> {
     let own = spec(pod);
     if pod.metadata.labels.iter().flatten().any(|(key, value)| key == OS_LABEL && value != OS) {
         let message = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
@@ -254,7 +270,8 @@ fn check_features(pod: &Pod, machine: Machine) -> Result<(), Refusal> {
         return Err(Refusal::new("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"));
     }
     let context = own.security_context.clone().unwrap_or_default();
-    if let Some(why) = context.sysctls.iter().flatten().find_map(|sysctl| forbidden(&sysctl.name, &own)) {
+    if let Some(why) = context.sysctls.iter().flatten().find_map(|sysctl| forbidden(&sysctl.name, &own, unsafe_sysctls))
+    {
         return Err(Refusal::new("SysctlForbidden", format!("forbidden sysctl: {why}")));
     }
     if !machine.has_apparmor && wants_apparmor(pod) {
@@ -276,16 +293,40 @@ fn check_groups_policy(pod: &Pod, node: &Node) -> Result<(), Refusal> {
 }
 
 /// Whatever a pod may set must be its own, and matter to nobody else on the node.
-fn forbidden(name: &str, spec: &PodSpec) -> Option<String> {
+fn forbidden(name: &str, spec: &PodSpec, unsafe_sysctls: &[String]) -> Option<String> {
     let name = name.replace('/', ".");
-    let (namespace, is_shared) = if name == SAFE_IPC_SYSCTL {
-        ("ipc", spec.host_ipc)
-    } else if SAFE_NET_SYSCTLS.contains(&name.as_str()) {
-        ("net", spec.host_network)
-    } else {
+    let is_safe = name == SAFE_IPC_SYSCTL || SAFE_NET_SYSCTLS.contains(&name.as_str());
+    let is_allowed = is_safe || unsafe_sysctls.iter().any(|pattern| matches_sysctl(pattern, &name));
+    let Some(namespace) = sysctl_namespace(&name).filter(|_| is_allowed) else {
         return Some(format!("{name:?} not allowlisted"));
     };
+
+    let is_shared = if namespace == "net" { spec.host_network } else { spec.host_ipc };
     (is_shared == Some(true)).then(|| format!("{name:?} not allowed with host {namespace} enabled"))
+}
+
+fn matches_sysctl(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
+}
+
+fn sysctl_namespace(name: &str) -> Option<&'static str> {
+    NAMESPACED_SYSCTLS.into_iter().find(|(pattern, _)| matches_sysctl(pattern, name)).map(|(_, namespace)| namespace)
+}
+
+/// Parses one entry of `--allowed-unsafe-sysctls`.
+#[doc(hidden)]
+pub fn sysctl_pattern(text: &str) -> Result<String, String> {
+    let pattern = text.replace('/', ".");
+    let prefix = pattern.strip_suffix('*').unwrap_or(&pattern);
+
+    if !prefix.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-".contains(c)) {
+        return Err("expected the name of a sysctl, or a prefix that ends in *".to_owned());
+    }
+    if sysctl_namespace(prefix).is_none() {
+        let known = NAMESPACED_SYSCTLS.map(|(pattern, _)| pattern).join(", ");
+        return Err(format!("it would affect the whole machine; only these sysctls are namespaced: {known}"));
+    }
+    Ok(pattern)
 }
 
 fn wants_apparmor(pod: &Pod) -> bool {

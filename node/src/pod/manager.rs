@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
 use kube::runtime::WatchStreamExt;
@@ -32,8 +32,11 @@ use crate::events::Level;
 use crate::instruments::KUBELET;
 use crate::machine;
 use crate::own_node::OwnNode;
+use crate::pod_spec::origin::{is_mirror, is_static};
 use crate::runtime::{ContainerState, PodObservation, RuntimeError};
 use crate::seats;
+
+mod local;
 
 /// How often the runtime is asked for everything; events only make it sooner.
 const RELIST_PERIOD: Duration = Duration::from_secs(1);
@@ -61,6 +64,18 @@ impl Pods {
     /// As of the last relist, if there was one.
     pub(crate) fn observed(&self) -> Option<Seen> {
         self.2.read().clone()
+    }
+
+    /// Before the manager starts: it will adopt these pods.
+    pub(crate) fn restore(&self, pods: Vec<Arc<Pod>>) {
+        self.0.write().extend(pods.into_iter().map(|pod| (PodKey::of(&pod).uid, pod)));
+    }
+
+    /// For a static pod, whose status no watch delivers.
+    pub(super) fn set_status(&self, uid: &str, status: PodStatus) {
+        if let Some(pod) = self.0.write().get_mut(uid) {
+            Arc::make_mut(pod).status = Some(status);
+        }
     }
 
     pub fn all(&self) -> Vec<Arc<Pod>> {
@@ -173,11 +188,19 @@ impl Manager {
             None => {
                 let api: Api<Pod> = Api::all(self.runner.client.clone());
                 let selector = format!("spec.nodeName={}", self.runner.config.name);
-                quorate_reflector::lean_watcher(api, crate::outage::long_watch().fields(&selector))
-                    .backoff(crate::outage::watch_backoff())
-                    .boxed()
+                let watch = quorate_reflector::lean_watcher(api, crate::outage::long_watch().fields(&selector))
+                    .backoff(crate::outage::watch_backoff());
+                let mut awaits_api = self.shared.awaits_api.subscribe();
+                let once_online = async move {
+                    drop(awaits_api.wait_for(|awaits| !awaits).await);
+                    watch
+                };
+                futures::stream::once(once_online).flatten().boxed()
             }
         };
+        for pod in self.pods.all() {
+            self.adopt(pod);
+        }
         let (clock, runtime) = (self.runner.env.clock.clone(), self.runner.runtime.clone());
         let mut relist = clock.interval(period);
         let (mut look, mut due, mut allowed_at): (Look, bool, _) = (None, false, clock.now());
@@ -276,10 +299,11 @@ impl Manager {
             }
             Event::InitDone => {
                 let listed = self.listing.take().unwrap_or_default();
-                let gone: Vec<String> =
-                    self.pods.0.read().keys().filter(|uid| !listed.contains(*uid)).cloned().collect();
-                for uid in gone {
-                    self.remove(&uid);
+                self.shared.mirrors.lock().retain(|uid, _| listed.contains(uid));
+                for pod in self.pods.all().iter().filter(|pod| !is_static(pod)) {
+                    if let Some(uid) = pod.metadata.uid.as_ref().filter(|uid| !listed.contains(*uid)) {
+                        self.remove(uid);
+                    }
                 }
                 let mut unjudged = std::mem::take(&mut self.unjudged);
                 unjudged.sort_by(|a, b| a.metadata.creation_timestamp.cmp(&b.metadata.creation_timestamp));
@@ -287,7 +311,11 @@ impl Manager {
                     self.apply(pod).await;
                 }
                 if !self.shared.is_listed() {
+                    let was_offline = self.shared.is_offline();
                     self.shared.set_listed();
+                    if was_offline {
+                        self.workers.values().for_each(|handle| handle.wake.notify_one());
+                    }
                     self.adopt_directories().await;
                 }
             }
@@ -302,6 +330,13 @@ impl Manager {
 
     async fn apply(&mut self, pod: Pod) {
         let Some(uid) = pod.metadata.uid.clone() else { return };
+        if is_mirror(&pod, self.shared.static_pods.lock().is_some()) {
+            if self.workers.contains_key(&uid) {
+                self.remove(&uid);
+            }
+            self.shared.mirrors.lock().insert(uid, Arc::new(pod));
+            return;
+        }
         if let Some(took) = self.starts.observe(&uid, &pod, self.runner.env.clock.now()) {
             KUBELET.pod_start.observe(took.as_secs_f64());
         }
@@ -357,6 +392,7 @@ impl Manager {
 
     fn remove(&mut self, uid: &str) {
         self.starts.forget(uid);
+        self.shared.mirrors.lock().remove(uid);
         let Some(pod) = self.pods.0.write().remove(uid) else { return };
         self.shared.taken.lock().release(uid);
         if self.workers.contains_key(uid) {
@@ -370,8 +406,8 @@ impl Manager {
             Some(handle) if !handle.desired.is_closed() => {
                 handle.desired.send_replace(desired);
             }
-            // The node ends; whoever is left then is the next start's.
-            Some(_) | None if self.leaving.is_some() => {}
+            // The node ends; whoever is left then is the next start's. A deletion is confirmed, for its replacement.
+            Some(_) | None if self.leaving.is_some() && desired.pod.metadata.deletion_timestamp.is_none() => {}
             Some(_) | None => {
                 let (runner, shared) = (self.runner.clone(), self.shared.clone());
                 let handle = worker::start(runner, shared, desired, &self.scope, self.ended_in.clone());
@@ -398,6 +434,9 @@ impl Manager {
             if let Some(handle) = self.workers.get(uid) {
                 handle.wake.notify_one();
             }
+        }
+        if self.runner.host.is_some() {
+            self.sync_static_pods(&observed);
         }
         // Who leaves with the node is no orphan, though its worker has ended.
         if self.shared.is_listed() && self.leaving.is_none() {
@@ -445,6 +484,9 @@ impl Manager {
 
     fn end_orphan(&mut self, pod: Pod) {
         let key = PodKey::of(&pod);
+        if self.has_manifest(&key.uid) {
+            return;
+        }
         tracing::info!(pod = %key.described(), "ending a pod that the API does not have");
         self.want(key.uid, Desired { pod: Arc::new(pod), gone: true, leave: None, refused: None });
     }

@@ -247,6 +247,15 @@ impl PodRunner {
         }
     }
 
+    pub(super) async fn adopt_volumes(&self, at: &Situation) -> Outcome {
+        let Some(host) = &self.host else { return Outcome::VolumesMounted };
+
+        match host.volumes.adopt(&at.pod).await {
+            Ok(()) => Outcome::VolumesMounted,
+            Err(error) => Outcome::VolumesFailed { message: described(&error) },
+        }
+    }
+
     async fn unmount_volumes(&self, at: &Situation) -> Outcome {
         let Some(host) = &self.host else { return Outcome::VolumesUnmounted };
         match host.volumes.tear_down_all(&at.key().uid).await {
@@ -458,7 +467,9 @@ impl PodRunner {
         let environment = match &self.host {
             Some(HostParts { volumes, .. }) => {
                 let (addresses, node) = (self.addresses(at), self.node.clone());
-                let sources = Sources { objects: &self.objects, volumes, addresses, node };
+                // A slow API must not give a new pod the configuration that its rollout replaces.
+                let objects = self.objects.accepting_stale(start.attempt > 0);
+                let sources = Sources { objects: &objects, volumes, addresses, node };
                 environment(&at.pod, spec, &sources).await.map_err(|error| described(&error))?
             }
             None => Box::pin(self.simulated_environment(at, spec)).await?,

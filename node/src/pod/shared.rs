@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -24,6 +25,13 @@ pub(crate) struct Shared {
     /// Present if the node is one of many simulated ones. Their pods keep no worker while nothing happens to them, and a
     /// worker holds one of these turns until it has reported, so that they start no faster than the API takes statuses.
     pub fleet_turns: Option<Arc<Semaphore>>,
+    /// As their files define them, if the node has a directory of manifests.
+    pub static_pods: Mutex<Option<Vec<Arc<Pod>>>>,
+    /// The node's mirror pods in the API, by their own uid.
+    pub mirrors: Mutex<BTreeMap<String, Arc<Pod>>>,
+    /// While true, the node is not ready to take pods from the API.
+    pub awaits_api: watch::Sender<bool>,
+    has_started_offline: AtomicBool,
     is_listed: AtomicBool,
     /// By pod uid.
     workers: Mutex<BTreeMap<String, Mailbox>>,
@@ -48,6 +56,16 @@ impl Shared {
     /// Whether the API has listed all pods of the node once.
     pub(crate) fn is_listed(&self) -> bool {
         self.is_listed.load(Ordering::Acquire)
+    }
+
+    /// Whether the agent has started from its cache, and the API has not listed the pods since.
+    pub(crate) fn is_offline(&self) -> bool {
+        self.has_started_offline.load(Ordering::Acquire) && !self.is_listed()
+    }
+
+    pub(crate) fn start_offline(&self) {
+        self.awaits_api.send_replace(true);
+        self.has_started_offline.store(true, Ordering::Release);
     }
 
     pub(crate) fn set_listed(&self) {

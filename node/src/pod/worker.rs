@@ -27,6 +27,7 @@ pub use crate::compat::pod::spawn;
 use crate::devices::Devices;
 use crate::events::Level;
 use crate::objects::followed::Interest;
+use crate::pod_spec::origin::is_static;
 use crate::probes::Prober;
 use crate::runtime::{PodObservation, Runtime};
 use crate::volumes::Volumes;
@@ -170,6 +171,8 @@ struct Worker {
     outcomes: mpsc::Receiver<(Work, Outcome)>,
     scope: Scope,
     sandbox_refusals: u32,
+    /// The volumes are as the previous agent left them, and are set up once the API answers.
+    has_adopted_volumes: bool,
     refresh_due: Option<Timestamp>,
     /// The pod's labels and annotations that its volumes have shown last.
     shown_metadata: Option<Metadata>,
@@ -219,6 +222,7 @@ impl Worker {
             outcomes,
             scope,
             sandbox_refusals: 0,
+            has_adopted_volumes: false,
             refresh_due: None,
             shown_metadata: None,
             measure_due: None,
@@ -276,6 +280,10 @@ impl Worker {
         self.memory.leaving = desired.leave;
         if let (None, Some(refusal)) = (&self.memory.verdict, &desired.refused) {
             self.memory.verdict = Some(Verdict::refused(refusal.clone()));
+        }
+        if self.has_adopted_volumes && !self.shared.is_offline() && self.memory.volumes == VolumeState::Mounted {
+            self.has_adopted_volumes = false;
+            self.memory.volumes = VolumeState::Unknown;
         }
         self.memory.note_images(&pod);
         super::restart_all::release(&pod, observed, &mut self.memory, now);
@@ -368,7 +376,9 @@ impl Worker {
         let work = action.work();
         if matches!(action, Action::MountVolumes) {
             self.shown_metadata = Some(metadata(&at.pod));
+            self.has_adopted_volumes = self.shared.is_offline() && !is_static(&at.pod);
         }
+        let adopts = self.has_adopted_volumes && action == Action::MountVolumes;
         if let Action::StartContainer { name, .. } = &action {
             self.resize.container_starts(name);
         }
@@ -376,7 +386,11 @@ impl Worker {
         self.memory.begin(&action, now);
         let (runner, outcomes) = (self.runner.clone(), self.outcomes_in.clone());
         let run = async move {
-            let outcome = Box::pin(runner.run(action, at, before_signal)).await;
+            let outcome = if adopts {
+                Box::pin(runner.adopt_volumes(&at)).await
+            } else {
+                Box::pin(runner.run(action, at, before_signal)).await
+            };
             if outcomes.send((work, outcome)).await.is_err() {
                 tracing::debug!("the worker exited before finishing its work");
             }
@@ -402,7 +416,7 @@ impl Worker {
     /// Bring content of volumes up to date when it is time.
     fn refresh(&mut self, at: &Situation, course: Course, now: Timestamp) {
         let wanted = course == Course::Run && Volumes::has_content(&at.pod) && self.runner.host.is_some();
-        if !wanted {
+        if !wanted || self.has_adopted_volumes {
             (self.refresh_due, self.interest) = (None, None);
             return;
         }

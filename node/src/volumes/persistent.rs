@@ -313,11 +313,24 @@ impl Persistent {
         Ok(true)
     }
 
+    pub(super) fn adopt(&self, uid: &str) {
+        for (_, record) in self.records.lock().iter_mut().filter(|((pod, _), _)| pod == uid) {
+            record.is_adopted = record.is_ready;
+        }
+    }
+
     /// Before a container starts: it must not get the bare directory of a mount that has vanished.
     pub(super) async fn confirm(&self, uid: &str, volume: &str) -> Result<(), PersistentError> {
-        if self.is_intact(&(uid.to_owned(), volume.to_owned())).await? {
+        let key = (uid.to_owned(), volume.to_owned());
+        if self.is_intact(&key).await? {
             return Ok(());
         }
+        if let Some(record) = self.record(&key).filter(|own| own.is_adopted)
+            && (!record.is_mount || mount_table::is_mounted(&record.path).await?)
+        {
+            return Ok(());
+        }
+
         self.refresh_now(uid, volume);
         Err(PersistentError::MountLost)
     }

@@ -17,10 +17,19 @@ pub(super) fn mount(path: &Path, size: Option<i64>) -> Result<bool, VolumeError>
         return Ok(false);
     }
     let data = size.map_or_else(|| "mode=0777".to_owned(), |size| format!("mode=0777,size={size}"));
+    mount_with(path, &data)
+}
+
+/// The same for the agent alone, and never on disk.
+pub(crate) fn mount_private(path: &Path, size: i64) -> Result<bool, VolumeError> {
+    if is_mounted(path)? { Ok(false) } else { mount_with(path, &format!("mode=0700,size={size}")) }
+}
+
+fn mount_with(path: &Path, data: &str) -> Result<bool, VolumeError> {
     let mount = |data: &str| nix::mount::mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(data));
     // Secrets must not reach a swap device. Kernels before 6.4 lack the option.
     mount(&format!("{data},noswap"))
-        .or_else(|_unknown| mount(&data))
+        .or_else(|_unknown| mount(data))
         .map_err(|source| VolumeError::Mount { path: path.display().to_string(), source })?;
     Ok(true)
 }

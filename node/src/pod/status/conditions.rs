@@ -140,6 +140,9 @@ fn ready(input: &Input<'_>, containers: &Verdict, old: &PodStatus) -> Verdict {
     if !containers.holds {
         return Verdict { holds: false, reason: containers.reason, message: containers.message.clone() };
     }
+    if input.memory.leaving.is_some() {
+        return Verdict::no("NodeShutdown", "the node is shutting down".to_owned());
+    }
     let gates = input.pod.spec.as_ref().and_then(|spec| spec.readiness_gates.as_deref()).unwrap_or_default();
     let mut unmet = Vec::new();
     for gate in gates {

@@ -14,6 +14,7 @@ use super::{Desired, Worker};
 use crate::events::Level;
 use crate::pod::status::CRASH_LOOP_BACK_OFF;
 use crate::pod::{field_path, status};
+use crate::pod_spec::origin::is_static;
 use crate::seats;
 
 /// How long the API may take to be told.
@@ -65,6 +66,15 @@ impl Worker {
     pub(super) async fn report(&mut self, desired: &Desired, shown: PodStatus) -> Result<(), Duration> {
         if desired.gone || (self.reported.as_ref() == Some(&shown) && !self.drift.needs_write) {
             return Ok(());
+        }
+        if is_static(&desired.pod) {
+            self.shared.pods.set_status(&self.key.uid, shown.clone());
+            self.reported = Some(shown);
+            return Ok(());
+        }
+        // The write would only delay the pod's work. The first list of pods wakes this worker.
+        if self.shared.is_offline() {
+            return if desired.leave.is_some() { Ok(()) } else { Err(super::SYNC_PERIOD) };
         }
         let now = self.runner.env.clock.now();
         if let Some(until) = self.throttled_until.filter(|until| now < *until) {

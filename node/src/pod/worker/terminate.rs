@@ -28,8 +28,9 @@ impl Worker {
         }
         let passed = self.memory.ending_since.and_then(|since| Duration::try_from(now.duration_since(since)).ok());
         let delay = self.shared.drain_delay.saturating_sub(passed.unwrap_or_default());
-        // Only deletion takes a pod out of its Services before its containers stop.
-        let is_draining = at.pod.metadata.deletion_timestamp.is_some() && !self.runner.runtime.is_simulated();
+        // Only deletion and a shutdown take a pod out of its Services before its containers stop.
+        let is_withdrawn = at.pod.metadata.deletion_timestamp.is_some() || self.memory.leaving.is_some();
+        let is_draining = is_withdrawn && !self.runner.runtime.is_simulated();
         if is_draining
             && !delay.is_zero()
             && delay < *grace

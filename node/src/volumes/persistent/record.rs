@@ -79,6 +79,9 @@ pub(super) struct Record {
     /// This agent has set it up, and has not seen the mount vanish since.
     #[serde(skip)]
     pub(super) is_set_up: bool,
+    /// Containers may use it before this agent has set it up, as long as it is mounted.
+    #[serde(skip)]
+    pub(super) is_adopted: bool,
     /// The driver cannot expand it while it is published.
     #[serde(skip)]
     pub(super) refuses_expansion: bool,
