@@ -144,7 +144,7 @@ impl World {
         let before = self.units(&self.before, namespace, templates);
         let mut after = self.units(&self.after, namespace, templates);
         let mut notes: Vec<_> = (0..after.len()).flat_map(|index| self.decide(&mut after, index, templates)).collect();
-        let (released, definitions) = released(namespace, templates, shared);
+        let (released, definitions) = released(namespace, shared);
         let rivals = if released.is_empty() { Vec::new() } else { self.units(&self.after, "", shared) };
         if !after.is_empty() && follower(&after).is_none() {
             let unplaced = released.iter().filter(|template| winner(&rivals, template).is_none());
@@ -262,19 +262,15 @@ async fn templates(hub: &Client, namespaces: &BTreeSet<String>) -> Result<BTreeM
 }
 
 /// The objects of the namespace's Helm releases that lie outside it, and the further definitions that their roles need.
-fn released(
-    namespace: &str,
-    templates: &[Arc<Template>],
-    shared: &[Arc<Template>],
-) -> (Vec<Arc<Template>>, Vec<Arc<Template>>) {
+fn released(namespace: &str, shared: &[Arc<Template>]) -> (Vec<Arc<Template>>, Vec<Arc<Template>>) {
     if RELEASE_SCOPES.contains(&namespace) {
         return Default::default();
     }
     let is_own = |it: &Arc<Template>| release::namespace_of(it, || shared.to_vec()).is_some_and(|it| *it == *namespace);
     let (own, mut others): (Vec<_>, Vec<_>) = shared.iter().cloned().partition(is_own);
     others.retain(|it| &*it.kind.id == kinds::DEFINITION);
-    let roles: Vec<_> = own.iter().filter(|it| it.key.namespace.is_empty()).chain(templates).cloned().collect();
-    (own, release::definitions_of(&roles, others))
+    let definitions = release::definitions_of(&own, others);
+    (own, definitions)
 }
 
 /// The unit whose clusters get the objects of the namespace's releases.

@@ -11,7 +11,6 @@ use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 
 const HOOK: &str = "helm.sh/hook";
-pub(super) const ROLE: &str = "role.rbac.authorization.k8s.io";
 pub(super) const CLUSTER_ROLE: &str = "clusterrole.rbac.authorization.k8s.io";
 pub(super) const CLUSTER_ROLE_BINDING: &str = "clusterrolebinding.rbac.authorization.k8s.io";
 
@@ -40,10 +39,10 @@ pub(super) fn namespace_of(template: &Template, bindings: impl FnOnce() -> Vec<A
     own.find_map(|binding| namespace_of_hook(binding)).map(Arc::from)
 }
 
-/// Those of `definitions` whose group is named by a role of a release among `objects`. Helm installs the definitions of a
-/// chart's `crds` folder without any mark.
+/// Those of `definitions` whose group is named by a ClusterRole of a release among `objects`. Helm installs the
+/// definitions of a chart's `crds` folder without any mark. A Role does not count, since a tenant can write one.
 pub(super) fn definitions_of(objects: &[Arc<Template>], mut definitions: Vec<Arc<Template>>) -> Vec<Arc<Template>> {
-    let is_role = |it: &&Arc<Template>| matches!(&*it.kind.id, ROLE | CLUSTER_ROLE) && it.release_namespace().is_some();
+    let is_role = |it: &&Arc<Template>| &*it.kind.id == CLUSTER_ROLE && it.release_namespace().is_some();
     let rules = objects.iter().filter(is_role).flat_map(|role| items(&role.body, "/rules"));
     let groups: BTreeSet<&str> = rules.flat_map(|rule| items(rule, "/apiGroups")).filter_map(Value::as_str).collect();
     definitions.retain(|definition| groups.contains(text(&definition.body, "/spec/group")));

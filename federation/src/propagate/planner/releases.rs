@@ -15,7 +15,7 @@ use crate::placement::decision::{Assignment, Decision};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::release::{self, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, namespace_of_hook};
+use crate::propagate::release::{self, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, namespace_of_hook};
 use crate::propagate::template::Template;
 
 /// A cluster-scoped object of a release.
@@ -108,8 +108,7 @@ impl Planner {
         }
         let keys: Vec<_> = self.released_in(namespace).map(|(key, _)| key.clone()).collect();
         let roles = keys.iter().filter(|key| &*key.kind == CLUSTER_ROLE).filter_map(|key| self.store.get(key));
-        let roles: Vec<_> =
-            roles.map(|stored| stored.template).chain(self.store.templates_of(namespace, ROLE)).collect();
+        let roles: Vec<_> = roles.map(|stored| stored.template).collect();
         for definition in release::definitions_of(&roles, self.store.templates_of("", kinds::DEFINITION)) {
             self.need(&definition.key.name, clusters.clone());
         }
