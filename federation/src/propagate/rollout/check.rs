@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const REQUESTS_MAX: usize = 8;
 /// The longest text of a server that a message repeats, in characters.
 const QUOTE_MAX: usize = 200;
+/// A shorter value in a URL's query is taken for a setting, not a token.
+const TOKEN_BYTES_MIN: usize = 8;
 
 /// Runs until it is dropped.
 #[derive(Debug)]
@@ -93,6 +95,14 @@ fn url(check: &Check, cluster: &str) -> String {
     )
 }
 
+/// A server may repeat the token that it refuses.
+fn redact(check: &Check, message: &str) -> String {
+    let parameters = check.url.split(['?', '&']).skip(1);
+    let values = parameters.map(|parameter| parameter.split_once('=').map_or(parameter, |(_, value)| value));
+    let tokens = values.filter(|value| value.len() >= TOKEN_BYTES_MIN);
+    tokens.fold(message.to_owned(), |message, token| message.replace(token, "[redacted]"))
+}
+
 fn quote(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(QUOTE_MAX).collect()
 }
@@ -100,7 +110,7 @@ fn quote(text: &str) -> String {
 fn evaluate(check: &Check, code: u16, body: &[u8]) -> Result<(), String> {
     let answer: Value = check.query.as_ref().and_then(|_| serde_json::from_slice(body).ok()).unwrap_or_default();
     if !(200..300).contains(&code) {
-        return Err(format!("HTTP {code} {}", quote(text(&answer, "/error"))).trim_end().to_owned());
+        return Err(format!("HTTP {code} {}", quote(&redact(check, text(&answer, "/error")))).trim_end().to_owned());
     }
     let samples: Vec<_> = match text(&answer, "/data/resultType") {
         _ if check.query.is_none() => return Ok(()),
@@ -142,6 +152,14 @@ mod tests {
         let expected = format!("http://prometheus/p/api/v1/query?query={}&timeout=3s", escape("a{c=\"eu\"}+1&b"));
         assert_eq!(url(&promql(), "eu"), expected);
         assert!(!escape("+&").contains(['+', '&']));
+    }
+
+    #[test]
+    fn a_token_that_the_server_repeats_is_not_reported() {
+        let mut check = promql();
+        check.url = "http://prometheus/?org=1&token=CanaryValue".to_owned();
+        let problem = evaluate(&check, 401, br#"{"error": "CanaryValue is no token of 1"}"#);
+        assert_eq!(problem, Err("HTTP 401 [redacted] is no token of 1".to_owned()));
     }
 
     #[test]
