@@ -12,11 +12,11 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use quorate_api::status::Status;
 use quorate_env::Scope;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::client::Error;
 use crate::routes::{self, Answer, Body, BoxError};
+use crate::shares::Permit;
 
 /// Sends `request` to `target`, a path and query of the client's server. `permit` is held while the response lasts.
 pub(crate) async fn forward(
@@ -24,7 +24,7 @@ pub(crate) async fn forward(
     target: &str,
     request: Request<Body>,
     scope: &Scope,
-    permit: Option<OwnedSemaphorePermit>,
+    permit: Option<Permit>,
 ) -> Answer {
     let (mut head, body) = request.into_parts();
     let caller = head.extensions.remove::<OnUpgrade>();
@@ -73,14 +73,14 @@ async fn splice(caller: OnUpgrade, server: OnUpgrade) {
 }
 
 /// A body that fails once `stop` is cancelled, so that no reader takes a part for the whole.
-pub(crate) fn until(body: kube::client::Body, stop: CancellationToken, permit: Option<OwnedSemaphorePermit>) -> Body {
+pub(crate) fn until(body: kube::client::Body, stop: CancellationToken, permit: Option<Permit>) -> Body {
     Until { body, stop: Box::pin(stop.cancelled_owned()), _permit: permit }.boxed_unsync()
 }
 
 struct Until {
     body: kube::client::Body,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<Permit>,
 }
 
 impl http_body::Body for Until {

@@ -6,6 +6,7 @@
 mod all;
 mod fan_out;
 mod follow;
+mod limits;
 mod merge;
 mod request;
 pub(crate) mod streams;
@@ -18,31 +19,30 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_api::status::{Reason, Status};
 use quorate_env::{Env, Scope};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::limits::Limits;
 use crate::client::{Client, escape};
 use crate::cluster::{ALL, GROUP};
 use crate::members::{MemberCluster, Registry};
 use crate::routes::{Answer, Call, Routes};
+use crate::shares::Permit;
 use crate::{relay, token};
 
 /// For administrators to bind: what the contexts of `quorate federation kubeconfig` need on the hub.
 const ROLE: &str = "quorate:federation:proxy";
 const ROLE_RETRY: Duration = Duration::from_secs(1);
-/// Proxied requests, watches and streams at a time. It is well below a tunnel's limit, so users cannot starve probes.
-const REQUESTS_MAX: usize = 2048;
 
 #[derive(Clone)]
 struct View {
     members: Registry,
     env: Env,
     scope: Scope,
-    requests: Arc<Semaphore>,
+    requests: Limits,
 }
 
 /// Serves the subresource until `scope` is cancelled.
 pub(crate) fn serve(routes: &Routes, hub: &Client, members: &Registry, scope: &Scope) {
-    let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let requests = Limits::new();
     let view = View { members: members.clone(), env: hub.env().clone(), scope: scope.part("view"), requests };
     routes.serve("proxy", scope, Arc::new(move |call| view.clone().handle(call).boxed()));
     let hub = hub.clone();
@@ -60,8 +60,7 @@ pub(crate) fn serve(routes: &Routes, hub: &Client, members: &Registry, scope: &S
 
 impl View {
     async fn handle(self, call: Call) -> Answer {
-        let permit = Arc::clone(&self.requests).try_acquire_owned();
-        let permit = permit.map_err(|_full| Status::too_many_requests("the hub is proxying too many requests", 1))?;
+        let permit = self.requests.admit(&call.user, &call.groups)?;
         if call.cluster == ALL {
             return Box::pin(all::handle(&self, call, permit)).await;
         }
@@ -74,13 +73,7 @@ impl View {
     }
 
     /// Passes the request to `path` of one member, as it is.
-    async fn forward(
-        &self,
-        member: &MemberCluster,
-        path: &str,
-        mut call: Call,
-        permit: OwnedSemaphorePermit,
-    ) -> Answer {
+    async fn forward(&self, member: &MemberCluster, path: &str, mut call: Call, permit: Permit) -> Answer {
         let identity = impersonation(&call)?;
         call.request.headers_mut().extend(identity);
         let query = call.request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();

@@ -58,7 +58,7 @@ pub(crate) fn run_import(rest: Client, scope: Scope) -> BoxFuture<'static, ()> {
                     import: imports.get(key).as_deref(),
                     services: &services.of(key),
                     slices: &slices.of(key),
-                    health: &prober.set(key, import_plan::targets(&record)),
+                    health: &prober.set(key, &key.0, import_plan::targets(&record)),
                     refusal: worker.refusal(key).as_deref(),
                     now: &now,
                 }));

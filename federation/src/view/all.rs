@@ -7,7 +7,6 @@ use quorate_api::resource::Verb;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::{Reason, Status};
 use serde_json::json;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::fan_out::Reader;
 use super::merge::{self, Answers};
@@ -16,11 +15,12 @@ use super::{View, follow, streams};
 use crate::client::text;
 use crate::members::MemberCluster;
 use crate::routes::{self, Answer, Call};
+use crate::shares::Permit;
 
 /// The subresources that are opened by POST and change no object.
 const STREAMS: [&str; 3] = ["exec", "attach", "portforward"];
 
-pub(super) async fn handle(view: &View, call: Call, permit: OwnedSemaphorePermit) -> Answer {
+pub(super) async fn handle(view: &View, call: Call, permit: Permit) -> Answer {
     let query = Query::parse(call.request.uri().query().unwrap_or_default());
     let info = RequestInfo::parse(call.request.method(), &call.rest, &query);
     let opens_stream = call.request.method() == Method::POST && STREAMS.contains(&info.subresource.as_str());

@@ -15,7 +15,7 @@ use quorate_api::query::Query;
 use quorate_api::status::Status;
 use quorate_env::Backoff;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use super::fan_out::Reader;
 use super::request::{Revisions, Target, decode_revisions};
@@ -23,6 +23,7 @@ use super::{View, merge};
 use crate::client::{escape, text};
 use crate::members::MemberCluster;
 use crate::routes::{self, Answer, BoxError};
+use crate::shares::Permit;
 
 /// Events that wait for a slow client; beyond that the members' watches wait.
 const EVENTS_QUEUED_MAX: usize = 64;
@@ -53,7 +54,7 @@ pub(super) async fn start(
     members: &[MemberCluster],
     target: Target,
     query: &Query,
-    permit: OwnedSemaphorePermit,
+    permit: Permit,
 ) -> Answer {
     if query.flag("sendInitialEvents") {
         return Err(Status::bad_request("the view over all members does not support sendInitialEvents; list first"));

@@ -1,5 +1,8 @@
 //! Stores the deletions that the next leader must know of, and forgets those that every member has followed.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use futures::FutureExt;
 
 use super::Planner;
@@ -10,7 +13,8 @@ use crate::propagate::kinds;
 use crate::propagate::link::{Entry, Kept, Want};
 use crate::propagate::outbox::{Slot, Written};
 
-/// Beyond this many, none is kept for a member that has not been read. Its copies with data are then retained.
+/// Beyond this many, a namespace with more than an even share has none kept for a member that has not been read. Its
+/// copies with data are then retained.
 const TOMBSTONES_MAX: usize = 10_000;
 
 /// The one write that is on its way for a tombstone.
@@ -24,7 +28,12 @@ pub(super) enum Chore {
 impl Planner {
     pub(super) fn tend_tombstones(&mut self) {
         let tombstones = self.hub.tombstones.lock().clone();
-        let has_space = tombstones.len() <= TOMBSTONES_MAX;
+        let is_full = tombstones.len() > TOMBSTONES_MAX;
+        let mut counts: BTreeMap<Arc<str>, usize> = BTreeMap::new();
+        for tombstone in tombstones.values() {
+            *counts.entry(Arc::clone(&tombstone.key.namespace)).or_default() += 1;
+        }
+
         for (uid, tombstone) in tombstones {
             if self.chores.contains_key(&uid) {
                 continue;
@@ -32,6 +41,7 @@ impl Planner {
             let object = tombstone.key.to_string();
             let must_be_stored = tombstone.must_be_stored
                 || self.records(&tombstone.key.namespace).any(|record| record.owners.contains(&object));
+            let has_space = !is_full || counts[&tombstone.key.namespace] <= TOMBSTONES_MAX / counts.len();
             let is_needed = self.may_have_copies(&uid, &tombstone, tombstone.is_stored || must_be_stored && has_space);
             let chore = match (is_needed, tombstone.is_stored) {
                 (true, false) if must_be_stored => Chore::Store,

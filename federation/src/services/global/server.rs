@@ -11,7 +11,6 @@ use parking_lot::RwLock;
 use quorate_env::{Env, Scope};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 
 use super::NAMES;
 use super::answer::{MAX_UDP_BYTES, Table};
@@ -22,10 +21,11 @@ use crate::object;
 use crate::services::mirror::{Index, Mirror};
 use crate::services::probe::Prober;
 use crate::services::worker::{Queue, Worker};
+use crate::shares::Pool;
 use crate::watcher::Source;
 
 const MAX_QUERY_BYTES: usize = 4096;
-/// Further connections are closed at once.
+/// Connections beyond a client's share of these are closed at once.
 const MAX_CONNECTIONS: usize = 512;
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// The pause after a socket has failed, as for lack of file descriptors.
@@ -64,14 +64,14 @@ async fn follow(member: &Client, table: &Shared, scope: &Scope) -> Infallible {
         for key in &dirty.keys {
             match names.get(key).map(|object| object::spec::<GlobalName>(&object)) {
                 Some(Ok(name)) => {
-                    let health =
-                        prober.set(key, name.targets.iter().flat_map(|it| choice::probes(&it.entry)).collect());
+                    let targets = name.targets.iter().flat_map(|it| choice::probes(&it.entry)).collect();
+                    let health = prober.set(key, &name.namespace, targets);
                     table.write().set(&key.1, name.zone, Choice::new(&name.targets, &health));
                 }
                 // A newer hub may have written it. The answers stay as they are.
                 Some(Err(_logged)) => {}
                 None => {
-                    prober.set(key, Vec::new());
+                    prober.set(key, "", Vec::new());
                     table.write().remove(&key.1);
                 }
             }
@@ -96,19 +96,27 @@ async fn serve_udp(socket: UdpSocket, table: Shared, env: Env) {
 }
 
 async fn serve_tcp(listener: TcpListener, table: Shared, env: Env, scope: Scope) {
-    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let connections = Pool::new(MAX_CONNECTIONS);
     loop {
         let Ok((stream, client)) = listener.accept().await else {
             env.clock.sleep(SOCKET_RETRY).await;
             continue;
         };
-        let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else { continue };
+        let Some(permit) = connections.try_acquire(&host_of(client.ip())) else { continue };
         let (table, env) = (Arc::clone(&table), env.clone());
         scope.spawn_until_cancelled("connection", async move {
             let served = serve_connection(stream, client.ip().to_canonical(), &table, &env);
             let _closed_either_way = env.clock.timeout(CONNECTION_LIFETIME, served).await;
             drop(permit);
         });
+    }
+}
+
+/// An IPv6 host can choose any address of its /64.
+fn host_of(client: IpAddr) -> String {
+    match client.to_canonical() {
+        IpAddr::V4(address) => address.to_string(),
+        IpAddr::V6(address) => format!("{:x}", address.to_bits() >> 64),
     }
 }
 
