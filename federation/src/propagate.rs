@@ -22,6 +22,7 @@ mod outbox;
 mod ownership;
 mod planner;
 pub mod preview;
+mod rbac;
 mod release;
 mod render;
 pub mod report;

@@ -27,6 +27,8 @@ pub(super) const HANDOVER_MANAGER: &str = "quorate-federation-handover";
 const REPAIR_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a member may go on counting pods as ready that a scale-down deletes. Its controllers read caches.
 pub(super) const SCALE_DOWN_LAG: Duration = Duration::from_secs(10);
+/// The roles of one member share this many locks.
+const ROLE_LOCKS: usize = 32;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) enum Want {
@@ -288,6 +290,7 @@ pub(super) struct Link {
     pub wake: Notify,
     /// Wakes the task that reads the owners of claims.
     pub inspect: Notify,
+    role_locks: [tokio::sync::Mutex<()>; ROLE_LOCKS],
 }
 
 /// What else a member has in the namespace of a copy.
@@ -305,7 +308,22 @@ pub(super) type Otherwise<'a> = &'a dyn Fn(&Observed, Neighbours<'_>) -> Want;
 impl Link {
     pub(super) fn new(name: &str, uid: &str, rest: Client, hub: &Arc<Hub>) -> Self {
         let (name, uid, hub) = (name.to_owned(), uid.to_owned(), Arc::clone(hub));
-        Self { name, uid, rest, hub, copies: Mutex::default(), wake: Notify::new(), inspect: Notify::new() }
+        Self {
+            name,
+            uid,
+            rest,
+            hub,
+            copies: Mutex::default(),
+            wake: Notify::new(),
+            inspect: Notify::new(),
+            role_locks: Default::default(),
+        }
+    }
+
+    /// Serializes the writes that add rights to a role or to its bindings.
+    pub(super) fn role_lock(&self, role: &ObjectKey) -> &tokio::sync::Mutex<()> {
+        let [hash, ..] = digest(&format!("{}/{role}", role.namespace)).to_le_bytes();
+        &self.role_locks[usize::from(hash) % ROLE_LOCKS]
     }
 
     /// Sets what is wanted. A wait that has ended starts again only if the member is lost before the step is taken.

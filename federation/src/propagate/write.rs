@@ -1,6 +1,7 @@
 //! Brings one copy in line: creates, verifies, repairs or deletes it.
 
 mod adapt;
+mod grants;
 mod leave;
 mod order;
 mod scale;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::{Value, json};
 
+use self::grants::Clearance;
 use super::kinds::{Kind, ObjectKey, within};
 use super::link::{Entry, HANDOVER_MANAGER, Link, Observed, Surplus, Want, digest};
 use super::marks::{self, Origin};
@@ -268,6 +270,19 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     if let Some(message) = Box::pin(order::awaited(link, task, target)).await? {
         return Ok(Done::Unsettled(State::Pending, message));
     }
+
+    let _role_lock = match Box::pin(grants::clear(link, task, &body)).await? {
+        Clearance::Write(guard) => guard,
+        Clearance::Wait { message, subjects } => {
+            if let Some(subjects) = subjects {
+                body["subjects"] = subjects;
+                // With the hash of the whole binding, the reduced one would pass as up to date.
+                render::seal(&mut body);
+                Box::pin(send(link, task, target, body, released, path)).await?;
+            }
+            return Ok(Done::Unsettled(State::Pending, message));
+        }
+    };
     Ok(Done::Written(hash, Box::pin(send(link, task, target, body, released, path)).await?))
 }
 

@@ -112,7 +112,7 @@ impl Planner {
         };
         Unsaved {
             recreated: templates.iter().filter(is_recreated).map(|template| template.key.to_string()).collect(),
-            revision: Arc::new(Revision::take(&objects, good.map(|good| &**good))),
+            revision: Arc::new(Revision::take(&objects, good.map(Arc::as_ref), latest.map(Arc::as_ref))),
             entry,
             is_proven: good.is_some_and(|good| good.has(&templates, false)),
             inherited: inherited.map(|template| template.key.to_string()).collect(),

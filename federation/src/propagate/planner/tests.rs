@@ -1,4 +1,5 @@
 mod applications;
+mod grants;
 mod lab;
 mod late_writes;
 mod rollouts;

@@ -8,13 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::client::{Client, Error, items, text};
+use crate::client::{Client, Error, text};
 use crate::cluster::SECRETS;
+use crate::placement::behaviour::is_token_secret;
 use crate::placement::decide::listed;
 use crate::placement::rollout::Entry;
 use crate::propagate::kinds::{self, Kind, ObjectKey};
 use crate::propagate::template::{Template, remove};
-use crate::propagate::{FIELD_MANAGER, usage};
+use crate::propagate::{FIELD_MANAGER, rbac, usage};
 
 const NAMESPACE: &str = "kube-system";
 /// On each part: the id of its revision.
@@ -53,7 +54,7 @@ pub(in crate::propagate) fn is_staged(template: &Template) -> bool {
     let kind = &*template.kind.id;
     !kinds::is_data(kind)
         && !matches!(kind, "job.batch" | "pod" | kinds::QUOTA | kinds::EXPORT)
-        && !binds_users(template)
+        && !grants_access(&template.body)
 }
 
 /// What a hook's Job needs before the rest of its release is written.
@@ -64,16 +65,11 @@ pub(in crate::propagate) fn supports_hook(template: &Template) -> bool {
 /// Whether pods can depend on objects of the kind to start.
 pub(in crate::propagate) fn is_setting(kind: &str) -> bool {
     matches!(kind, "configmap" | "secret" | kinds::SERVICE | "serviceaccount")
-        || kind.ends_with(".rbac.authorization.k8s.io")
 }
 
-/// Whether it grants access to others than the application's own accounts. No rollback may restore that.
-fn binds_users(template: &Template) -> bool {
-    let is_own = |subject: &Value| {
-        subject["kind"] == "ServiceAccount" && ["", &*template.key.namespace].contains(&text(subject, "/namespace"))
-    };
-    &*template.kind.id == "rolebinding.rbac.authorization.k8s.io"
-        && !items(&template.body, "/subjects").iter().all(is_own)
+/// No stage may delay the revocation of such an object, and no rollback may restore it.
+fn grants_access(body: &Value) -> bool {
+    rbac::is_rbac(body) || is_token_secret(body)
 }
 
 /// `object` is `KIND/NAME`.
@@ -128,17 +124,25 @@ impl Version {
 
 impl Revision {
     /// Each template with its defaulted fields.
-    pub(in crate::propagate) fn take(templates: &[(Arc<Template>, Vec<Box<str>>)], good: Option<&Self>) -> Self {
+    pub(in crate::propagate) fn take(
+        templates: &[(Arc<Template>, Vec<Box<str>>)],
+        good: Option<&Self>,
+        latest: Option<&Self>,
+    ) -> Self {
         let version = |(template, defaulted): &(Arc<Template>, Vec<Box<str>>)| {
             let object = template.key.to_string();
             let same = good.and_then(|good| good.objects.get(&object)).filter(|old| old.has_content_of(template));
+            // An account is recreated in order to revoke its tokens, unless that undoes a staged deletion.
+            let previous = latest.and_then(|latest| latest.objects.get(&object));
+            let revokes_tokens = &*template.kind.id == "serviceaccount"
+                && previous.is_some_and(|old| old.uid != template.uid || old.predecessor.is_none());
             let version = Version {
                 uid: template.uid.clone(),
                 created: template.created,
                 body: template.body.clone(),
                 defaulted: defaulted.clone(),
                 uses_claims: template.uses_claims(),
-                predecessor: same.map(|old| old.uid.clone()).filter(|uid| *uid != template.uid),
+                predecessor: same.map(|old| old.uid.clone()).filter(|uid| *uid != template.uid && !revokes_tokens),
             };
             (object, version)
         };
@@ -174,7 +178,11 @@ impl Revision {
 
     fn decode(parts: &[String]) -> Option<Self> {
         let parts: Vec<_> = parts.iter().map(|part| STANDARD.decode(part).ok()).collect::<Option<_>>()?;
-        serde_json::from_slice::<Self>(&parts.concat()).ok().filter(|revision| revision.format == FORMAT)
+        let mut revision = serde_json::from_slice::<Self>(&parts.concat()).ok().filter(|it| it.format == FORMAT)?;
+
+        // Release 0.2.0 staged these.
+        revision.objects.retain(|_, version| !grants_access(&version.body));
+        Some(revision)
     }
 
     /// `None` if a part is missing or damaged.

@@ -11,12 +11,12 @@ use super::server::Server;
 use super::{CLAIMS, LONG, create, create_owned, make_ready, only, stateful_set, with};
 use crate::propagate::rollout::Rollout;
 
-fn staged(first: Value) -> Value {
+pub(super) fn staged(first: Value) -> Value {
     let first = with(with(first, "name", json!("canary")), "clusters", json!({"names": ["eu"]}));
     json!({"rollout": {"stages": [first], "deadline": "1m", "onFailure": "Rollback", "historyLimit": 2}})
 }
 
-fn set_image(lab: &Lab, name: &str, image: &str) {
+pub(super) fn set_image(lab: &Lab, name: &str, image: &str) {
     let pods = json!({"spec": {"containers": [{"name": "main", "image": image}]}});
     create(&lab.hub, "Deployment", name, json!({"replicas": 2, "template": pods}));
 }
@@ -43,7 +43,7 @@ async fn succeed(lab: &mut Lab, names: &[&str]) {
     lab.settle().await;
 }
 
-async fn shop(spec: Value) -> Lab {
+pub(super) async fn shop(spec: Value) -> Lab {
     let mut lab = Lab::new();
     set_image(&lab, "web", "v1");
     create(&lab.hub, "ConfigMap", "old", json!({"a": 1}));
@@ -58,7 +58,7 @@ fn rebalance(lab: &Lab) {
     lab.hub.patch("placements", "shop", "shop", &json!({"metadata": {"annotations": annotations}}));
 }
 
-async fn rollout(lab: &Lab) -> Rollout {
+pub(super) async fn rollout(lab: &Lab) -> Rollout {
     Rollout::read(&lab.hub.rest(), "shop").await.unwrap().remove(0)
 }
 

@@ -27,6 +27,8 @@ struct State {
     deletions: Vec<Value>,
     /// While it is `Some`, writes are answered with 504 and collected here.
     delayed: Option<Vec<(http::request::Parts, Value)>>,
+    /// The plural whose writes are answered with 403.
+    refused: Option<&'static str>,
 }
 
 #[derive(Clone, Default)]
@@ -64,6 +66,16 @@ impl Server {
     /// The options of the DELETE requests.
     pub(super) fn deletions(&self) -> Vec<Value> {
         self.0.borrow().deletions.clone()
+    }
+
+    /// The plural and the result of every write, which is null for a deletion.
+    pub(super) fn history(&self) -> Vec<(String, Value)> {
+        let state = self.0.borrow();
+        state.log.iter().map(|(key, object, exists)| (key.0.clone(), json!(exists.then_some(object)))).collect()
+    }
+
+    pub(super) fn refuse_writes(&self, plural: Option<&'static str>) {
+        self.0.send_modify(|state| state.refused = plural);
     }
 
     pub(super) fn delay_writes(&self) {
@@ -125,6 +137,9 @@ impl Server {
             return (504, json!({}));
         }
         let (plural, namespace, name) = &parse(head.uri.path());
+        if head.method != Method::GET && self.0.borrow().refused == Some(plural.as_str()) {
+            return (403, json!({}));
+        }
         let old = self.get(plural, namespace, name);
         let version =
             body["metadata"]["resourceVersion"].as_str().or(body["preconditions"]["resourceVersion"].as_str());
