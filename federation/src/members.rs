@@ -13,6 +13,7 @@ pub(crate) mod link;
 mod listening;
 mod probe;
 mod report;
+mod revocation;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ use crate::watcher::{self, Event, Source};
 use link::Link;
 use listening::{Listening, Reading};
 use report::Recorded;
+use revocation::Former;
 
 const START_RETRY_MIN: Duration = Duration::from_millis(100);
 const START_RETRY_MAX: Duration = Duration::from_secs(1);
@@ -150,6 +152,7 @@ impl Registry {
             .await;
         });
         listed.cancelled().await;
+        scope.spawn_until_cancelled("pending revocations", withdrawal::resume(members.clone()));
         members
     }
 
@@ -278,7 +281,8 @@ impl Registry {
         link.close("it has left the federation");
         if let Some((id, client)) = id.zip(link.last_client()) {
             let account = observed.lock().account(&link);
-            Box::pin(withdrawal::run(&self, &link, &id, (&api_client(client, rest.env().clone()), account))).await;
+            let former = Former { name: link.name.clone(), uid: link.uid.clone(), id };
+            Box::pin(withdrawal::run(&self, &former, &api_client(client, rest.env().clone()), account)).await;
         }
         drop(closing);
     }

@@ -148,6 +148,7 @@ impl Prober<'_> {
                 vec![Route { server: String::new(), client }]
             }
         };
+        self.observed.lock().stored.clone_from(&self.direct.stored);
         if let Some(route) = routes.first() {
             self.link.remember(&route.client);
         }

@@ -1,5 +1,6 @@
 //! Writes what the hub has observed of a member into its Cluster: status, events, and the finalizer.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ use super::capacity::Capacity;
 use super::expiry::Outlook;
 use super::health::{FLAP_LOSSES, FLAP_WINDOW, Problem};
 use super::link::Link;
+use super::secret::{Origin, Stored};
 use super::timers::Silence;
 use super::withdrawal::Account;
 use crate::client::{Client, Error, Severity, condition, items, record_event, text};
@@ -30,6 +32,8 @@ pub(super) struct Observed {
     pub(super) verdict: Option<Verdict>,
     pub(super) capacity: Capacity,
     pub(super) proven: Option<Proven>,
+    /// The Secret as it was last read, whether or not its credential has worked.
+    pub(super) stored: Option<Arc<Stored>>,
     /// The name of a Secret, and why its credential was not exchanged or renewed.
     pub(super) account_failure: Option<(String, String)>,
 }
@@ -59,7 +63,19 @@ impl Observed {
         let outlook = self.verdict.as_ref().and_then(|verdict| verdict.credential.as_ref());
         let used = outlook.and_then(|outlook| outlook.status["serviceAccount"].as_str());
         let name = self.proven.as_ref().map(|proven| account::name(link, &proven.stored));
-        Some(Account { name: name.or(used.map(str::to_owned))?, is_in_use: used.is_some() })
+        let name = name.or(used.map(str::to_owned))?;
+        Some(Account { kubeconfig: self.kubeconfig_of(&name), name, is_in_use: used.is_some() })
+    }
+
+    /// With the server and the token that worked last. Never a user's own credential.
+    fn kubeconfig_of(&self, account: &str) -> Option<String> {
+        let stored =
+            self.stored.as_ref().filter(|it| matches!(&it.origin, Origin::Account(name) if name == account))?;
+        let proven = self.proven.as_ref().filter(|proven| proven.stored.has_same_kubeconfig(stored));
+
+        let server = proven.map_or(stored.server(), |proven| &proven.server);
+        let spare = stored.spare().filter(|_| proven.is_some_and(|proven| proven.is_spare));
+        Some(stored.kubeconfig(server, spare))
     }
 }
 

@@ -138,6 +138,7 @@ async fn the_credential_is_exchanged_renewed_by_the_lifetime_granted_and_revoked
     members.remove("eu");
     pass(2).await;
     assert!(!fake.state().is_bound);
+    assert_eq!(fake.state().revocation, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -166,6 +167,31 @@ async fn an_account_in_an_unreachable_member_is_reported_and_revoked_when_the_me
         assert!(!fake.state().is_bound);
         assert!(matches!(&fake.state().events[..], [it] if it.starts_with("AccountRevoked")));
         scope.cancel();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_leader_continues_a_revocation_unless_its_secret_is_deleted() {
+    for is_deleted in [false, true] {
+        let fake = Fake::new(true);
+        let (members, first) = fake.lead().await;
+        pass(3).await;
+        fake.state().refusal = Some((0, "connection refused"));
+        fake.state().has_left = true;
+        members.remove("eu");
+        pass(1).await;
+        first.cancel();
+
+        let (_, second) = fake.lead().await;
+        pass(1000).await;
+        fake.state().revocation.take_if(|_| is_deleted);
+        pass(61).await;
+        fake.state().refusal = None;
+        pass(120).await;
+
+        assert_eq!(fake.state().is_bound, is_deleted);
+        assert_eq!(fake.state().revocation, None);
+        second.cancel();
     }
 }
 

@@ -64,8 +64,8 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     command::print(&format!("cluster {name} left\n"))?;
     if !account.is_empty() && !is_revoked(&hub, &cluster, deadline).await {
         warn(&format!(
-            "the hub has not revoked its account in {name}, which is still a cluster-admin there, and retries only \
-             until the hub restarts or its leader changes. To revoke it, run this in that cluster:\n  \
+            "the hub has not revoked its account in {name}, which is still a cluster-admin there, and keeps \
+             trying. To revoke it now, run this in that cluster:\n  \
              kubectl delete clusterrolebinding {} --ignore-not-found",
             account_binding(&account)
         ));

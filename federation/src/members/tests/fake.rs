@@ -27,6 +27,9 @@ const GIVEN: &str = "given";
 pub(super) struct State {
     cluster: Value,
     pub(super) secret: Value,
+    /// The Secret of a pending revocation.
+    pub(super) revocation: Option<Value>,
+    pub(super) has_left: bool,
     pub(super) has_quorum: bool,
     /// The stored Cluster is newer than the one that was listed.
     pub(super) lags: bool,
@@ -135,6 +138,7 @@ impl State {
         let answer = match path.split('?').next().unwrap().rsplit('/').take(2).collect::<Vec<_>>()[..] {
             _ if !self.has_quorum => return (503, json!({})),
             ["kube-system", _] => json!({"metadata": {"uid": "hub"}}),
+            ["clusters", _] if self.has_left => json!({"metadata": {"resourceVersion": "1"}, "items": []}),
             ["clusters", _] => json!({"metadata": {"resourceVersion": "1"}, "items": [self.cluster]}),
             ["eu", "clusters"] => json!({"metadata": {"resourceVersion": if self.lags { "2" } else { "1" }}}),
             ["status", _] => std::mem::replace(&mut self.cluster["status"], body["status"].clone()),
@@ -145,6 +149,14 @@ impl State {
                 json!({})
             }
             ["eu", "secrets"] => self.secret.clone(),
+            ["secrets", _] => json!({"metadata": {"resourceVersion": "1"}, "items": self.revocation.as_slice()}),
+            [_, "secrets"] if method == Method::GET => {
+                return self.revocation.clone().map_or((404, json!({})), |it| (200, it));
+            }
+            [_, "secrets"] => {
+                self.revocation = (method == Method::PATCH).then_some(body);
+                json!({})
+            }
             ["events", _] => {
                 self.events.push(format!("{}: {}", text(&body, "/reason"), text(&body, "/message")));
                 json!({})
