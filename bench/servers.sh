@@ -82,6 +82,38 @@ serve_one() { # ours|theirs NAME: start that side alone; sets `target` for the l
   fi
 }
 
+status_field() { # NAME, of the status once there is a leader
+  local _ value
+  for _ in $(seq 300); do
+    value=$("$quorate" status --kubeconfig "$kubeconfig" -o json 2>/dev/null |
+      jq -er --arg name "$1" 'select(.leader and .nodes) | .[$name]') && [ -n "$value" ] && echo "$value" && return
+    sleep 0.2
+  done
+  echo "bench: the members have no leader" >&2
+  return 1
+}
+
+serve_members() { # COUNT: as `serve_one ours`, with the kubeconfig of the leader
+  local ports member members=
+  read -ra ports < <(free_ports $((2 * $1)))
+  for ((member = 0; member < $1; member++)); do members+=,m$member=127.0.0.1:${ports[member + $1]}; done
+  "$quorate" pki create --dir "$dir/ca" >/dev/null
+
+  target=()
+  for ((member = 0; member < $1; member++)); do
+    kubeconfig=$dir/m$member.kubeconfig
+    "$quorate" kubeconfig --pki-dir "$dir/ca" --server "https://127.0.0.1:${ports[member]}" --out "$kubeconfig" >/dev/null
+    "$quorate" server --name "m$member" --data-dir "$dir/m$member" --pki-dir "$dir/ca" --initial-members "${members#,}" \
+      --listen "127.0.0.1:${ports[member]}" --listen-peer "127.0.0.1:${ports[member + $1]}" --log-level warn "${network[@]}" \
+      >"$dir/m$member.log" 2>&1 &
+    servers+=($!)
+    target+=(--pid $!)
+  done
+
+  kubeconfig=$dir/$(status_field leader).kubeconfig
+  target+=(--kubeconfig "$kubeconfig")
+}
+
 simulate() { # COUNT [FLAG…]: nodes for the side that `serve_one` has started; they end before it
   "$quorate" node --simulated-nodes "$1" --name sim --zone a,b,c --kubeconfig "$kubeconfig" --log-level error "${@:2}" &
   servers=($! "${servers[@]}")
