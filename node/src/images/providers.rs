@@ -2,12 +2,14 @@
 //! response is cached.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
+use tokio::sync::OnceCell;
 
 use self::config::CacheType;
 use self::exec::{Auth, CacheKeyType, Request};
@@ -21,7 +23,7 @@ mod exec;
 
 pub use config::CredentialProvider;
 
-/// For one run, with the wait for the runs before it.
+/// For one run, with the wait for a shared run that fails.
 const RUN_LIMIT: Duration = Duration::from_mins(1);
 /// Of one provider. Further responses are used, but not cached.
 const CACHED_MAX: usize = 1024;
@@ -62,6 +64,8 @@ pub(super) enum Caller {
 /// The repository, registry or nothing, and then the account with its annotations or nothing.
 type CacheKey = (String, String);
 
+type SharedRun = OnceCell<BTreeMap<String, Auth>>;
+
 struct Cached {
     auth: BTreeMap<String, Auth>,
     expires: Instant,
@@ -71,8 +75,8 @@ pub(super) struct Provider {
     config: CredentialProvider,
     clock: Clock,
     cache: Mutex<BTreeMap<CacheKey, Cached>>,
-    /// Pods that start together share one run: cloud APIs throttle.
-    running: tokio::sync::Mutex<()>,
+    /// Pulls of one repository for one account share a run, since cloud APIs throttle. Other pulls do not wait for it.
+    running: Mutex<BTreeMap<CacheKey, Weak<SharedRun>>>,
 }
 
 impl std::fmt::Debug for Provider {
@@ -83,7 +87,7 @@ impl std::fmt::Debug for Provider {
 
 impl Provider {
     pub(super) fn new(config: CredentialProvider, clock: Clock) -> Self {
-        Self { config, clock, cache: Mutex::default(), running: tokio::sync::Mutex::default() }
+        Self { config, clock, cache: Mutex::default(), running: Mutex::default() }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -147,20 +151,25 @@ impl Provider {
         Ok(found.into_iter().map(login).collect())
     }
 
-    /// Without an `owner`, nothing is cached.
+    /// Without an `owner`, nothing is cached or shared.
     async fn provide(&self, request: &Request, owner: Option<&str>) -> Result<BTreeMap<String, Auth>, ProviderError> {
-        let cached = || owner.and_then(|owner| self.cached(&request.image, owner));
-        if let Some(auth) = cached() {
+        if let Some(auth) = owner.and_then(|owner| self.cached(&request.image, owner)) {
             return Ok(auth);
         }
-        let run = async {
-            let _alone = self.running.lock().await;
-            match cached() {
-                Some(auth) => Ok(auth),
-                None => self.run(request, owner).await,
-            }
-        };
+
+        let shared = owner.map(|owner| self.shared_run(&request.image, owner)).unwrap_or_default();
+        let run = async { shared.get_or_try_init(|| self.run(request, owner)).await.cloned() };
         self.clock.timeout(RUN_LIMIT, Box::pin(run)).await.map_err(|_elapsed| ProviderError::Timeout)?
+    }
+
+    fn shared_run(&self, repository: &str, owner: &str) -> Arc<SharedRun> {
+        let mut running = self.running.lock();
+        running.retain(|_, run| run.upgrade().is_some_and(|run| !run.initialized()));
+
+        let entry = running.entry(cache_key(CacheKeyType::Image, repository, owner)).or_default();
+        let run = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&run);
+        run
     }
 
     async fn run(&self, request: &Request, owner: Option<&str>) -> Result<BTreeMap<String, Auth>, ProviderError> {
@@ -246,13 +255,30 @@ mod tests {
         {
             let directory = tempfile::tempdir().unwrap();
             let provider = provider(directory.path(), &answer(key_type, duration));
-            let all = requests.iter().map(|(request, owner)| provider.provide(request, Some(*owner)));
-            for auth in futures::future::join_all(all).await {
+            for (request, owner) in &requests {
+                let auth = provider.provide(request, Some(*owner)).await;
                 assert_eq!(auth.unwrap()["*.example"].password, "secret");
             }
             let seen = std::fs::read_to_string(directory.path().join("requests")).unwrap();
             assert_eq!(seen.lines().count(), runs, "{key_type}: {seen}");
         }
+    }
+
+    #[tokio::test]
+    async fn concurrent_pulls_share_a_run_only_for_one_repository_and_account() {
+        let directory = tempfile::tempdir().unwrap();
+        // No run finishes until five have started.
+        let barrier = "echo >>started; until [ $(wc -l <started) -ge 5 ]; do sleep 0.05; done";
+        let provider = provider(directory.path(), &format!("{barrier}; {}", answer("Image", Some("0s"))));
+
+        let first = request("a.example/x", "");
+        let second = request("b.example/x", "");
+        let pulls = [Some(""), Some(""), Some("sa"), None, None].map(|owner| provider.provide(&first, owner));
+        for auth in futures::future::join_all(pulls.into_iter().chain([provider.provide(&second, Some(""))])).await {
+            assert_eq!(auth.unwrap()["*.example"].password, "secret");
+        }
+
+        assert_eq!(std::fs::read_to_string(directory.path().join("started")).unwrap().lines().count(), 5);
     }
 
     #[tokio::test]
