@@ -1,11 +1,11 @@
-//! The cluster's names, served on every node: authoritative for the cluster domain, a relay for everything else.
+//! The cluster's names, served on every node: authoritative for the cluster domain, a caching forwarder for everything else.
 //!
 //! Pods ask the cluster DNS address, which lies on the loopback interface of their own node: no translation, no
 //! connection tracking, no trip to another machine. Answers come straight out of the [`catalog`](crate::catalog),
 //! the store that the service rules are made from.
 //!
-//! Start reading at [`zone::Zone::lookup`] (pure: name and type in, records out), then [`handler`] (the protocol side),
-//! then [`upstream`] (the relay).
+//! Start reading at [`zone::Zone::lookup`] (pure: name and type in, records out), then [`handler`] (which source
+//! answers), `forwarder` (cache and stale answers), [`upstream`] (the order of resolvers) and `reload` (the ConfigMap).
 //!
 //! Served: services (A, AAAA), headless services and their hosts, `SRV` of named ports, `PTR` of service and endpoint
 //! addresses, `CNAME` of ExternalName services, `a-b-c-d.NAMESPACE.pod`. A name without records of the asked type gets an
@@ -15,34 +15,46 @@
 //!
 //! While the agent is away, its [`standby`] answers.
 //!
-//! Bounds: [`upstream::MAX_RELAYED`], [`TCP_IDLE`], [`handler::MAX_UDP_PAYLOAD`].
+//! Bounds: [`upstream::MAX_RELAYED`], [`TCP_IDLE`], [`handler::MAX_UDP_PAYLOAD`], and those of `cache` and `server`.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_server::Server;
 use quorate_env::{Env, Scope};
 use tokio::net::{TcpListener, UdpSocket};
 
-use self::handler::Handler;
+use self::handler::Responder;
+use self::machine::Machine;
+pub(crate) use self::reload::{Api, Sources};
 use self::sockets::Sockets;
-use self::upstream::Upstream;
 use self::zone::Zone;
 use crate::catalog::SharedCatalog;
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::dns::{Config, start};
 
+mod cache;
+mod config;
+mod config_map;
+pub(crate) mod forwarder;
 pub mod handler;
+mod loops;
+pub(crate) mod machine;
+mod reload;
+mod routes;
+mod server;
+mod slots;
 mod sockets;
 pub mod standby;
+#[cfg(test)]
+mod testing;
 pub mod upstream;
+mod wire;
 pub mod zone;
 
 pub const PORT: u16 = 53;
 /// A TCP connection that asks nothing is closed after this.
 pub const TCP_IDLE: Duration = Duration::from_secs(10);
-/// Answers that wait for a slow TCP client.
-const TCP_RESPONSES: usize = 32;
 
 #[doc(hidden)]
 #[derive(Debug, Clone)]
@@ -70,16 +82,18 @@ pub enum DnsError {
 pub(crate) async fn listen(
     config: &Settings,
     catalog: SharedCatalog,
+    sources: Sources,
     env: &Env,
     scope: &Scope,
 ) -> Result<SocketAddr, DnsError> {
-    serve(config, Sockets::bind(config.address)?, catalog, env, scope).await
+    serve(config, Sockets::bind(config.address)?, catalog, sources, env, scope).await
 }
 
 async fn serve(
     config: &Settings,
     sockets: Sockets,
     catalog: SharedCatalog,
+    sources: Sources,
     env: &Env,
     scope: &Scope,
 ) -> Result<SocketAddr, DnsError> {
@@ -87,30 +101,25 @@ async fn serve(
         Zone::served_at(&config.domain, config.address).ok_or_else(|| DnsError::Domain(config.domain.clone()))?;
     let address = SocketAddr::from((config.address, PORT));
     let failed = |source| DnsError::Listen { address, source };
-    let upstreams = if config.upstreams.is_empty() {
-        upstream::of_machine_without(config.address).await
-    } else {
-        config.upstreams.clone()
-    };
-    tracing::info!(%address, domain = config.domain, ?upstreams, "serving DNS");
-    let upstream = Upstream::new(upstreams, env.clone());
-    if config.upstreams.is_empty() {
-        scope.spawn_until_cancelled("resolvers", upstream.follow_machine(config.address));
+    let udp = UdpSocket::from_std(sockets.udp).map_err(failed)?;
+    let tcp = sockets.tcp.map(TcpListener::from_std).transpose().map_err(failed)?;
+
+    let mut machine = Machine::read(config.address).await;
+    let follow_machine = config.upstreams.is_empty();
+    if !follow_machine {
+        machine.resolvers.clone_from(&config.upstreams);
     }
-    let mut server = Server::new(Handler::new(zone, catalog, upstream));
-    server.register_socket(UdpSocket::from_std(sockets.udp).map_err(failed)?);
-    if let Some(tcp) = sockets.tcp {
-        server.register_listener(TcpListener::from_std(tcp).map_err(failed)?, TCP_IDLE, TCP_RESPONSES);
+    tracing::info!(%address, domain = config.domain, upstreams = ?machine.resolvers, "serving DNS");
+
+    let responder = Arc::new(Responder::new(zone, catalog, machine, env));
+    reload::start(Arc::clone(&responder), sources, follow_machine, env, scope).await;
+
+    if let Some(tcp) = tcp {
+        scope.spawn_lasting_until_cancelled(
+            "dns-tcp",
+            server::serve_tcp(tcp, Arc::clone(&responder), env.clock.clone()),
+        );
     }
-    let token = scope.clone();
-    scope.spawn_lasting("dns", async move {
-        tokio::select! {
-            () = token.cancelled() => {}
-            ended = server.block_until_done() => tracing::error!(?ended, "the DNS server exited"),
-        }
-        if let Err(error) = server.shutdown_gracefully().await {
-            tracing::warn!(%error, "the DNS server did not end cleanly");
-        }
-    });
+    scope.spawn_lasting_until_cancelled("dns", server::serve_udp(udp, responder, env.clock.clone()));
     Ok(address)
 }

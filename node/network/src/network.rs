@@ -143,7 +143,8 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
         dns_address::record(address, &config.state_dir).await;
         dns_address::add(&netlink, address).await?;
     }
-    start_dns(&config, config.dns_standby.then_some(&dataplane), catalog, env, scope).await?;
+    let api = dns::Api { client: client.clone(), events: events.clone(), node: config.node.clone() };
+    start_dns(&config, config.dns_standby.then_some(&dataplane), catalog, api, env, scope).await?;
 
     if config.without.pod_network {
         if policy.is_some() || !config.without.proxy {
@@ -243,15 +244,17 @@ async fn start_dns(
     config: &Settings,
     standby: Option<&Dataplane>,
     catalog: SharedCatalog,
+    api: dns::Api,
     env: &Env,
     scope: &Scope,
 ) -> Result<(), DnsError> {
     let (binary, directory) = (config.cni.binary.clone(), config.state_dir.clone());
+    let sources = dns::Sources { state_dir: Some(directory.clone()), api: Some(api) };
     match (config.dns.clone(), standby) {
         (Some(config), Some(dataplane)) => {
-            Standby { config, binary, directory, catalog }.start(dataplane.progress(), env, scope).await?;
+            Standby { config, binary, directory, catalog, sources }.start(dataplane.progress(), env, scope).await?;
         }
-        (Some(dns), None) => drop(dns::listen(&dns, catalog, env, scope).await?),
+        (Some(dns), None) => drop(dns::listen(&dns, catalog, sources, env, scope).await?),
         (None, _) => standby::dismiss(&directory).await,
     }
     Ok(())

@@ -16,7 +16,7 @@ use quorate_env::{Env, Scope, blocking};
 use tokio::sync::watch;
 
 use super::sockets::Sockets;
-use super::{DnsError, Settings};
+use super::{DnsError, Settings, Sources};
 use crate::catalog::{Catalog, SharedCatalog};
 use crate::proxy::progress::Progress;
 
@@ -37,6 +37,7 @@ pub(crate) struct Standby {
     pub(crate) binary: PathBuf,
     pub(crate) directory: PathBuf,
     pub(crate) catalog: SharedCatalog,
+    pub(crate) sources: Sources,
 }
 
 /// Makes a standby exit, or never start.
@@ -46,23 +47,49 @@ pub async fn dismiss(directory: &Path) {
 }
 
 impl Standby {
-    /// Serves DNS until the scope ends, and leaves a standby behind then.
+    /// Serves DNS until the scope ends, and leaves a standby behind then. It does not wait for the API.
     pub(crate) async fn start(
         self,
         progress: watch::Receiver<Progress>,
         env: &Env,
         scope: &Scope,
     ) -> Result<(), DnsError> {
-        // An earlier agent's standby has better answers than an empty catalog.
-        let mut loaded = progress.clone();
-        if self.directory.join(OWNER_FILE).exists() && loaded.wait_for(|now| now.generation > 0).await.is_err() {
-            return Ok(());
+        if !self.has_predecessor() {
+            return self.take_over(progress, env, scope).await;
         }
+
+        // An earlier agent's standby has better answers than an empty catalog.
+        let env = env.clone();
+        let owner = scope.clone();
+        scope.spawn_lasting_until_cancelled("dns-takeover", async move {
+            let mut loaded = progress.clone();
+            while loaded.borrow_and_update().generation == 0 && self.has_predecessor() {
+                if let Ok(Err(_closed)) = env.clock.timeout(OWNER_CHECK, loaded.changed()).await {
+                    return;
+                }
+            }
+
+            match self.take_over(progress, &env, &owner).await {
+                Ok(()) => std::future::pending().await,
+                Err(error) => tracing::error!(%error, "cannot take over DNS from the standby"),
+            }
+        });
+        Ok(())
+    }
+
+    /// The owner file outlives a reboot, and its process does not.
+    fn has_predecessor(&self) -> bool {
+        let owner = std::fs::read_to_string(self.directory.join(OWNER_FILE));
+        let command = owner.and_then(|id| std::fs::read(format!("/proc/{id}/cmdline"))).unwrap_or_default();
+        command.split(|byte| *byte == 0).any(|word| word == ARGUMENT.as_bytes())
+    }
+
+    async fn take_over(self, progress: watch::Receiver<Progress>, env: &Env, scope: &Scope) -> Result<(), DnsError> {
         let sockets = Sockets::bind(self.config.address)?;
         let input = self.spawn(&sockets).inspect_err(|error| {
             tracing::warn!(%error, "cannot start the DNS standby; pods have no DNS while the agent is away");
         });
-        super::serve(&self.config, sockets, self.catalog.clone(), env, scope).await?;
+        super::serve(&self.config, sockets, self.catalog.clone(), self.sources.clone(), env, scope).await?;
         let env = env.clone();
         scope.spawn_until_cancelled("dns-standby", async move {
             let _closed_with_the_agent = input;
@@ -120,7 +147,9 @@ async fn stand_by() -> Option<()> {
     };
     let saved = std::fs::read(directory.join(CATALOG_FILE)).ok().and_then(|text| Catalog::from_json(&text).ok());
     let (env, scope) = (Env::real(), Scope::root("standby"));
-    super::serve(&config, sockets, SharedCatalog::new(saved.unwrap_or_default().into()), &env, &scope).await.ok()?;
+    let catalog = SharedCatalog::new(saved.unwrap_or_default().into());
+    let sources = Sources { state_dir: Some(directory.clone()), api: None };
+    super::serve(&config, sockets, catalog, sources, &env, &scope).await.ok()?;
     while std::fs::read_to_string(directory.join(OWNER_FILE)).is_ok_and(|owner| owner == std::process::id().to_string())
     {
         env.clock.sleep(OWNER_CHECK).await;

@@ -1,15 +1,21 @@
-//! The relay: questions about other domains go on to other resolvers as they came.
+//! Asks other resolvers, always in their configured order: a company's resolver knows names that the next one denies.
+//!
+//! A resolver that is down keeps its place, and only loses most of its head start. So it is back with its first answer.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use hickory_proto::op::{Message, ResponseCode};
 use parking_lot::Mutex;
-use quorate_env::Env;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use quorate_env::clock::Instant;
+use quorate_env::{Env, Random};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
+
+pub use crate::compat::dns::{Upstream, of_machine};
 
 /// Questions under way to other resolvers; further ones are refused with SERVFAIL.
 pub const MAX_RELAYED: usize = 1024;
@@ -18,9 +24,13 @@ pub const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 /// Times that the list of resolvers is gone through.
 const ROUNDS: usize = 2;
 /// Resolvers that are asked; a resolver library knows no more either.
-const MAX_UPSTREAMS: usize = 3;
-const MACHINE_CONFIGURATION: &str = "/etc/resolv.conf";
-const REREAD_EVERY: Duration = Duration::from_secs(2);
+pub(super) const MAX_UPSTREAMS: usize = 3;
+/// A resolver is down after so many queries in a row without an answer.
+const MISSES_UNTIL_DOWN: u32 = 3;
+/// The next resolver is asked this long after one that is down.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// So often one query gives it the whole [`ANSWER_DEADLINE`], or a distant resolver would never be back.
+const FULL_WAIT_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpstreamError {
@@ -41,128 +51,167 @@ pub enum Transport {
 }
 
 #[derive(Debug)]
-pub struct Upstream {
-    /// One that has answered in the place of a dead one comes first.
-    resolvers: Arc<Mutex<Vec<SocketAddr>>>,
-    places: Semaphore,
+pub(crate) struct Response {
+    pub(crate) message: Message,
+    /// The position of the resolver in its list.
+    pub(super) rank: usize,
+}
+
+impl Response {
+    pub(super) fn is_failure(&self) -> bool {
+        matches!(self.message.metadata.response_code, ResponseCode::ServFail | ResponseCode::Refused)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Resolvers {
+    silent: Mutex<BTreeMap<SocketAddr, Silence>>,
+    failed: Mutex<BTreeSet<SocketAddr>>,
     env: Env,
 }
 
-/// The resolvers of the machine, without ourselves.
-pub async fn of_machine(own: Ipv4Addr) -> Vec<SocketAddr> {
-    of_machine_without(own.into()).await
+#[derive(Debug)]
+struct Silence {
+    misses: u32,
+    last_full_wait: Instant,
 }
 
-pub(super) async fn of_machine_without(own: IpAddr) -> Vec<SocketAddr> {
-    match tokio::fs::read_to_string(MACHINE_CONFIGURATION).await {
-        Ok(text) => name_servers(&text, own),
-        Err(error) => {
-            tracing::warn!(%error, file = MACHINE_CONFIGURATION, "names of other domains cannot be resolved");
-            Vec::new()
-        }
-    }
-}
-
-fn name_servers(text: &str, own: IpAddr) -> Vec<SocketAddr> {
-    text.lines()
-        .filter_map(|line| line.trim().strip_prefix("nameserver"))
-        .filter_map(|rest| name_server(rest.split_whitespace().next()?))
-        .filter(|address| address.ip() != own)
-        .take(MAX_UPSTREAMS)
-        .collect()
-}
-
-/// A link-local address, as routers advertise them, is followed by `%` and its interface.
-fn name_server(word: &str) -> Option<SocketAddr> {
-    let Some((address, zone)) = word.split_once('%') else {
-        return Some(SocketAddr::new(word.parse().ok()?, super::PORT));
-    };
-    let index = zone.parse().ok().or_else(|| nix::net::if_::if_nametoindex(zone).ok())?;
-    Some(std::net::SocketAddrV6::new(address.parse().ok()?, super::PORT, 0, index).into())
-}
-
-impl Upstream {
-    pub fn new(resolvers: Vec<SocketAddr>, env: Env) -> Self {
-        Self { resolvers: Arc::new(Mutex::new(resolvers)), places: Semaphore::new(MAX_RELAYED), env }
+impl Resolvers {
+    pub(crate) fn new(env: Env) -> Self {
+        Self { silent: Mutex::default(), failed: Mutex::default(), env }
     }
 
-    pub(super) fn random(&self) -> &quorate_env::Random {
-        &self.env.random
+    /// The resolvers that have failed a query since the last call.
+    pub(super) fn take_failed(&self) -> BTreeSet<SocketAddr> {
+        std::mem::take(&mut self.failed.lock())
     }
 
-    /// Follows the machine's resolvers, which DHCP and VPN clients change. Never returns.
-    pub(super) fn follow_machine(&self, own: IpAddr) -> impl Future<Output = ()> + use<> {
-        let (resolvers, clock) = (Arc::clone(&self.resolvers), self.env.clock.clone());
-        let mut known = resolvers.lock().clone();
-        async move {
-            loop {
-                clock.sleep(REREAD_EVERY).await;
-                let found =
-                    name_servers(&tokio::fs::read_to_string(MACHINE_CONFIGURATION).await.unwrap_or_default(), own);
-                if found != known && !found.is_empty() {
-                    tracing::info!(resolvers = ?found, "the machine's resolvers have changed");
-                    resolvers.lock().clone_from(&found);
-                    known = found;
-                }
+    pub(super) fn retain(&self, is_configured: impl Fn(SocketAddr) -> bool) {
+        self.silent.lock().retain(|resolver, _| is_configured(*resolver));
+    }
+
+    /// Sends `question`, a whole message. As with glibc, a resolver that fails or refuses yields to the next.
+    pub(crate) async fn ask(
+        &self,
+        resolvers: &[SocketAddr],
+        question: &[u8],
+        transport: Transport,
+    ) -> Result<Response, UpstreamError> {
+        for _ in 1..ROUNDS {
+            if let Ok(response) = self.round(resolvers, question, transport).await {
+                return Ok(response);
             }
         }
+        self.round(resolvers, question, transport).await
     }
 
-    /// Send on `question` (a whole message), and return the first answer. As with glibc, a resolver that fails or refuses
-    /// yields to the next.
-    pub async fn relay(&self, question: &[u8], transport: Transport) -> Result<Message, UpstreamError> {
-        let _place = self.places.try_acquire().map_err(|_full| UpstreamError::Busy)?;
-        let (mut failure, mut refusal, resolvers) = (UpstreamError::None, None, self.resolvers.lock().clone());
-        for (turn, resolver) in resolvers.iter().cycle().take(resolvers.len() * ROUNDS).enumerate() {
-            if turn == resolvers.len() && refusal.is_some() {
-                break;
-            }
-            let asked = async {
-                match transport {
-                    Transport::Udp => self.over_udp(*resolver, question).await,
-                    Transport::Tcp => over_tcp(*resolver, question).await,
-                }
-            };
-            failure = match self.env.clock.timeout(ANSWER_DEADLINE, asked).await {
-                Ok(Ok(answer))
-                    if matches!(answer.metadata.response_code, ResponseCode::ServFail | ResponseCode::Refused) =>
-                {
-                    refusal = Some(answer);
-                    continue;
-                }
-                Ok(Ok(answer)) => {
-                    // Only one that is dead loses its place: the order may matter, as with a company's resolver.
-                    if !matches!(failure, UpstreamError::None) {
-                        self.resolvers.lock().sort_by_key(|other| other != resolver);
-                    }
-                    return Ok(answer);
-                }
-                Ok(Err(source)) => UpstreamError::Ask { resolver: *resolver, source },
-                Err(source) => UpstreamError::Silent { resolver: *resolver, source },
-            };
-        }
-        refusal.ok_or(failure)
-    }
+    async fn round(
+        &self,
+        resolvers: &[SocketAddr],
+        question: &[u8],
+        transport: Transport,
+    ) -> Result<Response, UpstreamError> {
+        let mut remaining = resolvers.iter().enumerate();
+        let mut running = FuturesUnordered::new();
+        let mut outcome = Err(UpstreamError::None);
 
-    async fn over_udp(&self, resolver: SocketAddr, question: &[u8]) -> std::io::Result<Message> {
-        let any: IpAddr =
-            if resolver.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { std::net::Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).await?;
-        socket.connect(resolver).await?;
-        // An id of our own: that of the client is known to whoever sees the client's packets.
-        let mut sent = question.to_vec();
-        let [high, low, ..] = self.env.random.u64().to_be_bytes();
-        if let Some(id) = sent.get_mut(..2) {
-            id.copy_from_slice(&[high, low]);
-        }
-        socket.send(&sent).await?;
-        let mut buffer = vec![0; usize::from(u16::MAX)];
         loop {
-            let length = socket.recv(&mut buffer).await?;
-            // Forged and late answers are passed over; the deadline ends the wait.
-            if let Some(answer) = buffer.get(..length).and_then(|bytes| matching(bytes, &sent)) {
-                return Ok(answer);
+            let mut has_short_wait = false;
+            if let Some((rank, &resolver)) = remaining.next() {
+                running.push(self.ask_one(resolver, rank, question, transport));
+                has_short_wait = !self.claim_full_wait(resolver);
             }
+
+            let finished = tokio::select! {
+                biased;
+                finished = running.next() => finished,
+                () = self.env.clock.sleep(HEAD_START), if has_short_wait => continue,
+            };
+            match finished {
+                Some(Ok(response)) if !response.is_failure() => return Ok(response),
+                Some(failure) => outcome = outcome.or(failure),
+                None => return outcome,
+            }
+        }
+    }
+
+    async fn ask_one(
+        &self,
+        resolver: SocketAddr,
+        rank: usize,
+        question: &[u8],
+        transport: Transport,
+    ) -> Result<Response, UpstreamError> {
+        let result = exchange(resolver, question, transport, &self.env).await.map(|message| Response { message, rank });
+        if result.as_ref().map_or(true, Response::is_failure) {
+            self.failed.lock().insert(resolver);
+        }
+
+        let mut silent = self.silent.lock();
+        if let Err(error) = &result {
+            let silence = silent.entry(resolver).or_insert(Silence { misses: 0, last_full_wait: self.env.clock.now() });
+            silence.misses = silence.misses.saturating_add(1);
+            if silence.misses == MISSES_UNTIL_DOWN {
+                tracing::info!(%error, "a DNS resolver is down");
+            }
+        } else if silent.remove(&resolver).is_some_and(|silence| silence.misses >= MISSES_UNTIL_DOWN) {
+            tracing::info!(%resolver, "a DNS resolver answers again");
+        }
+        result
+    }
+
+    fn claim_full_wait(&self, resolver: SocketAddr) -> bool {
+        let mut silent = self.silent.lock();
+        let Some(silence) = silent.get_mut(&resolver) else { return true };
+
+        let now = self.env.clock.now();
+        let is_granted = silence.misses < MISSES_UNTIL_DOWN || now >= silence.last_full_wait + FULL_WAIT_EVERY;
+        if is_granted {
+            silence.last_full_wait = now;
+        }
+        is_granted
+    }
+}
+
+/// One query to one resolver.
+pub(super) async fn exchange(
+    resolver: SocketAddr,
+    question: &[u8],
+    transport: Transport,
+    env: &Env,
+) -> Result<Message, UpstreamError> {
+    let asked = async {
+        match transport {
+            Transport::Udp => over_udp(resolver, question, &env.random).await,
+            Transport::Tcp => over_tcp(resolver, question).await,
+        }
+    };
+
+    match env.clock.timeout(ANSWER_DEADLINE, asked).await {
+        Ok(answer) => answer.map_err(|source| UpstreamError::Ask { resolver, source }),
+        Err(source) => Err(UpstreamError::Silent { resolver, source }),
+    }
+}
+
+/// Each query has a random port and ID, so that its answer is hard to forge.
+async fn over_udp(resolver: SocketAddr, question: &[u8], random: &Random) -> std::io::Result<Message> {
+    let any: IpAddr = if resolver.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(resolver).await?;
+
+    let mut sent = question.to_vec();
+    random.fill(sent.get_mut(..2).unwrap_or_default());
+    socket.send(&sent).await?;
+
+    loop {
+        // The buffer is allocated only when there is something to read: in an outage, all slots wait here.
+        socket.peek(&mut [0]).await?;
+        let mut buffer = Vec::with_capacity(usize::from(u16::MAX));
+        socket.recv_buf(&mut buffer).await?;
+
+        // Forged and late answers are passed over; the deadline ends the wait.
+        if let Some(answer) = matching(&buffer, &sent) {
+            return Ok(answer);
         }
     }
 }
@@ -178,60 +227,41 @@ fn matching(answer: &[u8], question: &[u8]) -> Option<Message> {
 
 async fn over_tcp(resolver: SocketAddr, question: &[u8]) -> std::io::Result<Message> {
     let mut stream = TcpStream::connect(resolver).await?;
-    let length = u16::try_from(question.len()).map_err(std::io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes(), question].concat()).await?;
-    let length = stream.read_u16().await?;
-    let mut answer = vec![0; usize::from(length)];
-    stream.read_exact(&mut answer).await?;
+    write_frame(&mut stream, question).await?;
+    let answer = read_frame(&mut stream).await?;
     matching(&answer, question).ok_or_else(|| std::io::Error::other("the answer does not belong to the question"))
+}
+
+pub(super) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Vec<u8>> {
+    let mut message = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+pub(super) async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> std::io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(std::io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_link_local_resolver_keeps_its_interface() {
-        assert_eq!(["fe80::1%lo", "fe80::1%1"].map(name_server), ["[fe80::1%1]:53".parse().ok(); 2]);
-    }
-
-    /// Answers every question with `code`.
-    async fn resolver(code: ResponseCode, scope: &quorate_env::Scope) -> SocketAddr {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let address = socket.local_addr().unwrap();
-        scope.spawn_until_cancelled("resolver", async move {
-            let mut buffer = [0; 512];
-            while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
-                let mut answer = Message::from_vec(&buffer[..length]).unwrap();
-                answer.metadata.response_code = code;
-                socket.send_to(&answer.to_vec().unwrap(), client).await.unwrap();
-            }
-        });
-        address
-    }
-
-    #[tokio::test]
-    async fn a_failing_resolver_is_passed_over_and_a_dead_one_loses_its_place() {
-        let scope = quorate_env::Scope::root("test");
-        let (failing, good) =
-            (resolver(ResponseCode::ServFail, &scope).await, resolver(ResponseCode::NXDomain, &scope).await);
+    #[tokio::test(start_paused = true)]
+    async fn a_resolver_that_is_down_gets_the_full_wait_only_now_and_then() {
+        let env = Env::simulated(jiff::Timestamp::UNIX_EPOCH, 1);
+        let resolvers = Resolvers::new(env.clone());
         let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let dead = silent.local_addr().unwrap();
-        for (resolvers, code, first) in [
-            (vec![failing], ResponseCode::ServFail, failing),
-            (vec![failing, good], ResponseCode::NXDomain, failing),
-            (vec![dead, good], ResponseCode::NXDomain, good),
-        ] {
-            let upstream = Upstream::new(resolvers, Env::real());
-            let answer = upstream.relay(&Message::query().to_vec().unwrap(), Transport::Udp).await.unwrap();
-            assert_eq!((answer.metadata.response_code, upstream.resolvers.lock()[0]), (code, first));
-        }
-    }
+        let address = silent.local_addr().unwrap();
 
-    #[test]
-    fn resolvers_are_read_without_ourselves() {
-        let text = "# made by hand\nsearch example.org\nnameserver 10.96.0.10\n  nameserver 192.0.2.53 # first\nnameserver 2001:db8::53\nnameserver nonsense\n";
-        let found: Vec<String> = name_servers(text, [10, 96, 0, 10].into()).iter().map(SocketAddr::to_string).collect();
-        assert_eq!(found, ["192.0.2.53:53", "[2001:db8::53]:53"]);
+        for _ in 0..MISSES_UNTIL_DOWN {
+            assert!(resolvers.claim_full_wait(address));
+            resolvers.ask_one(address, 0, &[0; 12], Transport::Udp).await.unwrap_err();
+        }
+        assert!(!resolvers.claim_full_wait(address));
+
+        env.clock.sleep(FULL_WAIT_EVERY).await;
+        assert!(resolvers.claim_full_wait(address));
+        assert!(!resolvers.claim_full_wait(address));
     }
 }

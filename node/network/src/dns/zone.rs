@@ -66,6 +66,15 @@ impl Zone {
         Some(Self { domain: name, labels, server })
     }
 
+    pub(super) fn server(&self) -> IpAddr {
+        self.server
+    }
+
+    /// Whether `name` lies in the cluster domain or in `clusterset.local`.
+    pub(super) fn contains(&self, name: &Name) -> bool {
+        self.domain.zone_of(name) || clusterset::domain_of(name).is_some()
+    }
+
     /// The record that says how long "no" may be remembered.
     pub fn soa(&self) -> Record {
         let server = self.domain.prepend_label("dns").and_then(|name| name.prepend_label("ns"));

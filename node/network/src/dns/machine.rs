@@ -1,0 +1,73 @@
+//! The machine's resolver configuration.
+
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+
+use hickory_proto::rr::Name;
+
+use super::PORT;
+use super::config::parse_name;
+use super::upstream::MAX_UPSTREAMS;
+
+pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Machine {
+    pub(crate) resolvers: Vec<SocketAddr>,
+    /// Pods inherit these search domains.
+    pub(crate) searches: Vec<Name>,
+}
+
+impl Machine {
+    /// Leaves out the resolver `own`. Empty if the file cannot be read.
+    pub(crate) async fn read(own: IpAddr) -> Self {
+        let content = tokio::fs::read(RESOLV_CONF).await.unwrap_or_default();
+        Self::parse(&String::from_utf8_lossy(&content), own)
+    }
+
+    fn parse(text: &str, own: IpAddr) -> Self {
+        let mut machine = Self::default();
+
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            match words.next() {
+                Some("nameserver") => machine.resolvers.extend(words.next().and_then(name_server)),
+                Some("search") => machine.searches = words.filter_map(|word| parse_name(word).ok()).collect(),
+                _ => {}
+            }
+        }
+
+        machine.resolvers.retain(|resolver| resolver.ip() != own);
+        machine.resolvers.truncate(MAX_UPSTREAMS);
+        machine
+    }
+}
+
+/// A link-local address, as routers advertise them, is followed by `%` and its interface.
+fn name_server(word: &str) -> Option<SocketAddr> {
+    let Some((address, zone)) = word.split_once('%') else {
+        return Some(SocketAddr::new(word.parse().ok()?, PORT));
+    };
+    let index = zone.parse().ok().or_else(|| nix::net::if_::if_nametoindex(zone).ok())?;
+    Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, index).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_local_resolver_keeps_its_interface() {
+        assert_eq!(["fe80::1%lo", "fe80::1%1"].map(name_server), ["[fe80::1%1]:53".parse().ok(); 2]);
+    }
+
+    #[test]
+    fn resolvers_are_read_without_ourselves() {
+        let text = "# made by hand\nsearch example.org .\nnameserver 10.96.0.10\n  nameserver 192.0.2.53 # first\n\
+                    nameserver 2001:db8::53\nnameserver nonsense\n";
+        let machine = Machine::parse(text, [10, 96, 0, 10].into());
+
+        let found: Vec<String> = machine.resolvers.iter().map(SocketAddr::to_string).collect();
+        assert_eq!(found, ["192.0.2.53:53", "[2001:db8::53]:53"]);
+        assert_eq!(machine.searches, [parse_name("example.org").unwrap()]);
+    }
+}
