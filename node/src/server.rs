@@ -21,10 +21,11 @@ use jiff::Timestamp;
 use k8s_openapi::List;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::{Env, Scope};
+use rustls::pki_types::CertificateDer;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OnceCell, watch};
-use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 
 use crate::agent_config::AgentConfig;
 #[expect(deprecated, reason = "released path")]
@@ -45,6 +46,7 @@ mod metrics;
 mod places;
 mod probes;
 mod resource;
+mod revalidate;
 mod stream;
 mod summary;
 mod tls;
@@ -137,7 +139,7 @@ pub struct Listener {
     /// Where it listens in fact.
     pub address: SocketAddr,
     socket: TcpListener,
-    acceptor: watch::Receiver<TlsAcceptor>,
+    acceptor: watch::Receiver<tls::Tls>,
 }
 
 impl std::fmt::Debug for Listener {
@@ -171,8 +173,10 @@ pub(crate) fn serve(node: Node, sources: Sources, listener: Listener) {
     let collector =
         Collector::new(node.config.clone(), node.runtime.clone(), node.env.clock.clone(), sources.host.clone());
     let summaries = summary::Summaries::new(collector, node.env.clock.wall());
-    let router =
-        router(node.clone()).layer(axum::Extension(Arc::new(summaries))).layer(axum::Extension(Arc::new(sources)));
+    let gate = Arc::new(identity::Gate::new(node.config.name.clone(), node.client.clone(), node.env.clock.clone()));
+    let router = router(node.clone(), Arc::clone(&gate))
+        .layer(axum::Extension(Arc::new(summaries)))
+        .layer(axum::Extension(Arc::new(sources)));
     scope.spawn_lasting_until_cancelled("server", async move {
         loop {
             let (stream, peer) = match listener.accept().await {
@@ -185,18 +189,52 @@ pub(crate) fn serve(node: Node, sources: Sources, listener: Listener) {
             };
             let Some(place) = places.take().await else { return };
             let router = router.clone().layer(axum::Extension(Arc::clone(&place)));
-            let (acceptor, node) = (acceptor.borrow().clone(), node.clone());
+            let node = node.clone();
+            let access = Access { tls: acceptor.clone(), gate: Arc::clone(&gate), closing: place.closing() };
             connections.spawn_until_cancelled("connection", async move {
                 tokio::select! {
-                    () = connection(stream, peer, acceptor, router, node) => {}
-                    () = place.displaced() => tracing::debug!(%peer, "closing a connection to free a slot"),
+                    () = connection(stream, peer, access, router, node) => {}
+                    () = place.displaced() => tracing::debug!(%peer, "closing a displaced or revoked connection"),
                 }
             });
         }
     });
 }
 
-async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, router: Router, node: Node) {
+/// What admits a connection's client, and what closes the connection.
+struct Access {
+    tls: watch::Receiver<tls::Tls>,
+    gate: Arc<identity::Gate>,
+    closing: CancellationToken,
+}
+
+impl Access {
+    /// Checks in a task of its own, since an upgraded connection outlives the task that accepted it.
+    fn revalidate(
+        self,
+        chain: Vec<CertificateDer<'static>>,
+        caller: identity::Caller,
+        node: &Node,
+    ) -> revalidate::OpenStream {
+        let clock = node.env.clock.clone();
+        let open_stream = revalidate::OpenStream::default();
+        let stream = open_stream.clone();
+
+        node.scope.spawn_until_cancelled("revalidation", async move {
+            tokio::select! {
+                () = self.closing.cancelled() => return,
+                () = revalidate::until_untrusted(&chain, self.tls, &clock) => {}
+                () = stream.until_refused(&self.gate, &caller, &clock) => {}
+            }
+            tracing::info!(client = %caller.address, "closing a connection whose credentials or rights are no longer valid");
+            self.closing.cancel();
+        });
+        open_stream
+    }
+}
+
+async fn connection(stream: TcpStream, peer: SocketAddr, mut access: Access, router: Router, node: Node) {
+    let acceptor = access.tls.borrow_and_update().acceptor.clone();
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, %peer, "the connection sends in its own time");
     }
@@ -208,8 +246,10 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
         }
         Err(_elapsed) => return,
     };
-    let identity = identity::of(&stream);
-    let router = router.layer(axum::Extension(identity::Caller { certified: identity, address: peer.ip() }));
+    let caller = identity::Caller { certified: identity::of(&stream), address: peer.ip() };
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let open_stream = access.revalidate(chain, caller.clone(), &node);
+    let router = router.layer(axum::Extension(caller)).layer(axum::Extension(open_stream));
     let service = TowerToHyperService::new(router);
     // Streams take over the connection, which only version 1.1 allows.
     let connection = http1::Builder::new()
@@ -223,8 +263,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
     }
 }
 
-fn router(node: Node) -> Router {
-    let gate = identity::Gate::new(node.config.name.clone(), node.client.clone(), node.env.clock.clone());
+fn router(node: Node, gate: Arc<identity::Gate>) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/pods", get(pods))
@@ -242,7 +281,7 @@ fn router(node: Node) -> Router {
         .route("/exec/{namespace}/{pod}/{container}", any(stream::exec))
         .route("/attach/{namespace}/{pod}/{container}", any(stream::attach))
         .route("/portForward/{namespace}/{pod}", any(stream::port_forward))
-        .layer(axum::middleware::from_fn_with_state(Arc::new(gate), identity::authorize))
+        .layer(axum::middleware::from_fn_with_state(gate, identity::authorize))
         .with_state(node)
 }
 

@@ -25,6 +25,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Refusal;
 use super::places::Place;
+use super::revalidate::OpenStream;
 use super::token_budget::TokenBudget;
 
 /// Its members may do everything, also when the API cannot be asked.
@@ -109,10 +110,12 @@ pub(super) async fn authorize(
     State(gate): State<Arc<Gate>>,
     Extension(caller): Extension<Caller>,
     Extension(place): Extension<Arc<Place>>,
+    Extension(stream): Extension<OpenStream>,
     request: Request,
     next: Next,
 ) -> Response {
     let (head, body) = request.into_parts();
+    stream.note_request(&head);
     let refusal = match gate.allowed_user(caller, &head).await.map(|user| tenant(&user, head.uri.path())) {
         Ok(tenant) if place.assign(&tenant) => return next.run(Request::from_parts(head, body)).await,
         Ok(tenant) => {
@@ -126,12 +129,14 @@ pub(super) async fn authorize(
     ([(CONNECTION, "close")], retry, refusal).into_response()
 }
 
+pub(super) fn is_stream(path: &str) -> bool {
+    matches!(path.split('/').nth(1), Some("containerLogs" | "exec" | "attach" | "portForward"))
+}
+
 /// Whose share of the connections a request counts for. A member's streams count for their pod's namespace, which is the
 /// same through every member and account. So do that namespace's service accounts.
 fn tenant(user: &str, path: &str) -> String {
-    let mut segments = path.split('/').skip(1);
-    let is_stream = matches!(segments.next(), Some("containerLogs" | "exec" | "attach" | "portForward"));
-    let of_stream = segments.next().filter(|_| is_stream && user == MEMBERS);
+    let of_stream = path.split('/').nth(2).filter(|_| is_stream(path) && user == MEMBERS);
     let of_account = user.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split(':').next());
     of_stream.or(of_account).map_or_else(|| format!("user {user:?}"), |namespace| format!("namespace {namespace:?}"))
 }
@@ -149,7 +154,7 @@ impl Gate {
     }
 
     /// The name of the user, if they may make the request.
-    async fn allowed_user(&self, caller: Caller, head: &Parts) -> Result<String, Refusal> {
+    pub(super) async fn allowed_user(&self, caller: Caller, head: &Parts) -> Result<String, Refusal> {
         let shown = caller.certified.filter(|shown| self.clock.wall().as_second() <= shown.not_after);
         let bearer = head.headers.get(AUTHORIZATION).and_then(|line| line.to_str().ok()?.split_once(' '));
         let UserInfo { username, uid, groups, extra } = match (shown, bearer) {

@@ -121,7 +121,12 @@ impl Place {
         true
     }
 
-    /// Resolves when the connection must close to make room for another.
+    /// Cancelling it closes the connection. It is also cancelled when the connection has ended.
+    pub(super) fn closing(&self) -> CancellationToken {
+        self.closing.clone()
+    }
+
+    /// Resolves when the connection must close: for another, or because its credentials are no longer valid.
     pub(super) async fn displaced(&self) {
         self.closing.cancelled().await;
     }
@@ -129,6 +134,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
+        self.closing.cancel();
         self.table.lock().remove(self.number, self.tenant.get_mut().as_deref());
     }
 }

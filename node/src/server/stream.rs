@@ -178,7 +178,7 @@ async fn splice(node: &Node, mut request: Request, url: &str) -> Result<Response
         let (mut client, mut runtime) = (TokioIo::new(client), TokioIo::new(runtime));
         tokio::select! {
             ended = tokio::io::copy_bidirectional(&mut client, &mut runtime) => tracing::debug!(?ended, "stream ended"),
-            () = place.displaced() => tracing::debug!("closing a stream to free a slot"),
+            () = place.displaced() => tracing::debug!("closing a displaced or revoked stream"),
         }
     });
     Ok(response.body(Body::empty()).map_err(|error| failed("answer", &error))?.into_response())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_env::Scope;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
@@ -26,8 +27,14 @@ pub enum TlsError {
     Authority(#[from] rustls::server::VerifierBuilderError),
 }
 
+pub(super) struct Tls {
+    pub(super) acceptor: TlsAcceptor,
+    /// The acceptor's, to check the certificates of connections that were opened under earlier roots.
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+}
+
 /// Takes over each new certificate, and the roots that came with it, until the scope ends.
-pub(super) fn acceptor(tls: &ServerTls, scope: &Scope) -> Result<watch::Receiver<TlsAcceptor>, TlsError> {
+pub(super) fn acceptor(tls: &ServerTls, scope: &Scope) -> Result<watch::Receiver<Tls>, TlsError> {
     let mut tls = tls.clone();
     let (sender, current) = watch::channel(present(&mut tls)?);
     scope.spawn_until_cancelled("server-certificate", async move {
@@ -41,7 +48,7 @@ pub(super) fn acceptor(tls: &ServerTls, scope: &Scope) -> Result<watch::Receiver
     Ok(current)
 }
 
-fn present(tls: &mut ServerTls) -> Result<TlsAcceptor, TlsError> {
+fn present(tls: &mut ServerTls) -> Result<Tls, TlsError> {
     let leaf = tls.leaf.borrow_and_update().clone();
     let key = PrivateKeyDer::from_pem_slice(leaf.key_pem.as_bytes())
         .map_err(|source| TlsError::Pem { part: "key", source })?;
@@ -51,18 +58,19 @@ fn present(tls: &mut ServerTls) -> Result<TlsAcceptor, TlsError> {
         roots.add(certificate)?;
     }
     // Who shows no certificate may still have a token.
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).allow_unauthenticated();
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
+        .allow_unauthenticated()
+        .build()?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(verifier.build()?)
+        .with_client_cert_verifier(Arc::clone(&verifier))
         .with_single_cert(certificates(&leaf.cert_pem, "certificate")?, key)?;
     // A resumed session would go on with the certificate that it began with, also after that one's end.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     // Streams take over the connection, which only version 1.1 allows.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
+    Ok(Tls { acceptor: TlsAcceptor::from(Arc::new(config)), verifier })
 }
 
 fn certificates(pem: &str, part: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
