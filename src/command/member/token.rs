@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_apiserver::bootstrap::token::Token;
+use quorate_apiserver::join::MEMBERS_PATH;
 use quorate_apiserver::pki::{self, write_private};
 use quorate_env::Env;
 use quorate_node::join::{self, JoinError};
@@ -20,14 +21,30 @@ use crate::flags::{self, default_paths};
 
 /// That of the invitation in the store.
 const LIFETIME: Duration = Duration::from_secs(3600);
+const SECRETS_PATH: &str = "/api/v1/namespaces/kube-system/secrets";
 
 /// `ID.SECRET.HASH.INVITATION`: a node's token, and a part that no Secret holds.
 pub(super) async fn create(flags: &Client, env: &Env) -> anyhow::Result<String> {
     let (api, ca_hash) = command::token::connect(flags).await?;
     let invitation = format!("{:016x}{:016x}", env.random.u64(), env.random.u64());
-    super::change(flags, &json!({"action": "invite", "digest": pki::digest(invitation.as_bytes())})).await?;
-    let token = command::token::create(&api, &Token::generate(env), env, LIFETIME).await?;
+    let invite = json!({"action": "invite", "digest": pki::digest(invitation.as_bytes())});
+
+    // Before the token: a user who may not invite leaves none behind, and an invitation that a member of release 0.2 has
+    // stored is matched to its token by this order.
+    post(&api, MEMBERS_PATH, &invite).await?;
+
+    let token = Token::generate(env);
+    let mut secret = token.object(env, LIFETIME);
+    secret["stringData"] = json!({"description": "adds a member"});
+    let secret = post(&api, SECRETS_PATH, &secret).await.context("the token cannot be stored")?;
+
+    post(&api, &format!("{MEMBERS_PATH}?tokenUid={}", text(&secret, "/metadata/uid")), &invite).await?;
     Ok(format!("{}.{invitation}\n", token.with_ca_hash(&ca_hash)))
+}
+
+async fn post(api: &kube::Client, path: &str, body: &Value) -> anyhow::Result<Value> {
+    let request = http::Request::post(path).header(http::header::CONTENT_TYPE, "application/json");
+    api.request(request.body(serde_json::to_vec(body)?)?).await.map_err(command::said)
 }
 
 pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String> {
@@ -53,7 +70,7 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
     let request = json!({"member": name, "peerAddress": flags.peer.to_string(), "invitation": invitation});
     let answer = join::post(&server, &token, &request, env).await.map_err(|error| match error {
         JoinError::Refused(why) if why.contains("Unauthorized") => {
-            anyhow!("the token is used up or has expired; create one with `quorate member token`")
+            anyhow!("the token is used up, deleted or expired; create one with `quorate member token`")
         }
         JoinError::Refused(why) if why.contains("another member has this") => anyhow!(
             "the cluster refuses the member: {why}; choose another, or free it with `quorate member remove` if that \

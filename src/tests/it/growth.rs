@@ -62,6 +62,15 @@ fn one_member_grows_to_three_by_tokens() {
             "member join --server https://{api} --token {token} --name {name} --data-dir {name}-dir {addresses}"
         ))
     };
+    let revoked = said(place.run("member token"));
+    let revoked = revoked.trim();
+    let next = said(place.run("token create --ttl-hours 1"));
+    assert_eq!(place.output("token list").matches("adds a member").count(), 1);
+    said(place.run(&format!("token delete {revoked}")));
+    for token in [revoked, &format!("{}.{}", next.trim(), revoked.rsplit('.').next().unwrap())] {
+        assert!(refusal(join("b", token)).contains("used up, deleted or expired"));
+    }
+
     let (token, of_node) = (said(place.run("member token")), said(place.run("token create")));
     let (token, of_node, other_ca) = (token.trim(), of_node.trim(), "0".repeat(64));
     assert!(refusal(join("b", of_node)).contains("a node's token cannot join a member"));
