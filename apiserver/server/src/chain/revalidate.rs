@@ -34,6 +34,8 @@ const PERIOD_MIN: Duration = Duration::from_secs(10);
 const PERIOD_MAX: Duration = Duration::from_mins(5);
 /// The longest life of a feed, a stream of renewals, and a watch without `timeoutSeconds`.
 const NODE_STREAM_SECONDS: i64 = 3600;
+/// A hub withdraws its services through the tunnel of a cluster that has just left, and so has lost its rights.
+const TUNNEL_GRACE: Duration = Duration::from_secs(15);
 pub(crate) const REVOKED: &str = "the credentials or the rights of this stream are no longer valid";
 
 /// Counts a member's revalidated streams: each task holds a clone.
@@ -123,6 +125,12 @@ async fn until_refused(mut call: Call, headers: HeaderMap) {
         if let Err(refusal) = check(&mut call).boxed().await
             && matches!(refusal.code, 401 | 403)
         {
+            let is_tunnel = call.info.subresource == "tunnel"
+                && call.server.mounted().is_some_and(|mount| mount.serves(&call.info));
+            if is_tunnel && refusal.code == 403 {
+                clock.sleep(TUNNEL_GRACE).await;
+            }
+
             let why = format!("ended an open stream of {:?}: {}", call.identity.user, refusal.message);
             return call.log_refusal(refusal.code, &why);
         }
