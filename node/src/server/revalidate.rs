@@ -55,7 +55,7 @@ pub(super) async fn until_untrusted(chain: &[CertificateDer<'_>], mut tls: watch
             return;
         }
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 #[cfg(test)]
