@@ -6,12 +6,14 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use quorate_node_network::dns;
+pub(crate) use quorate_node_network::network::faults::Faults;
 use quorate_node_network::network::foreign::ForeignSandbox;
 pub use quorate_node_network::network::{
     CniConfig, Handle, RemoveError, StartError, catalog, dataplane, feed, ipam, link, netlink, pods, reach, routes,
 };
 pub(crate) use quorate_node_network::network::{
-    Settings, Without, cni_server, firewalld, foreign, host_firewall, ipv6, member_feed, remove, start, wireguard,
+    Settings, Without, cni_server, firewalld, foreign, host_firewall, ipv6, is_absent, member_feed, remove, start,
+    wireguard,
 };
 
 #[expect(deprecated, reason = "released paths")]
@@ -59,6 +61,9 @@ pub(crate) fn settings(node: &config::Config) -> Settings {
         pod_mtu: None,
         tunnel_mtu: None,
         sandboxes: Vec::new(),
+        localhost_node_ports: false,
+        detect_address: None,
+        faults: Faults::default(),
     }
 }
 

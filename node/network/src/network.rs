@@ -22,9 +22,11 @@ use kube::Client;
 use quorate_env::{Env, Scope, blocking};
 use tokio::sync::Mutex;
 
+use self::cache::{Cache, Caches};
 use self::dataplane::{Dataplane, Progress, Setup, Stopped};
 use self::enforcer::Enforcer;
 use self::foreign::ForeignPods;
+use self::host_check::HostCheck;
 use self::ipam::{Ipam, IpamError};
 use self::pods::PodNetwork;
 pub use self::settings::{CniConfig, Settings, Without};
@@ -40,23 +42,29 @@ use crate::proxy::ruleset::{self, Constants};
 use crate::proxy::{Viewpoint, source_ranges};
 use crate::{cni, policy};
 
+mod cache;
 pub mod cni_server;
 pub mod dataplane;
 mod dns_address;
 mod enforcer;
 mod fallback;
+pub mod faults;
 pub mod feed;
 pub mod firewalld;
 pub mod foreign;
+mod host_check;
 pub mod host_firewall;
 pub mod ipam;
 pub mod ipv6;
 pub mod link;
 mod liveness;
+mod localhost;
 pub mod member_feed;
+mod mtu;
 pub(crate) mod nodes;
 mod path_check;
 mod paths;
+mod peer_health;
 pub mod pods;
 mod probe;
 pub mod reach;
@@ -101,6 +109,7 @@ pub enum RemoveError {
 #[derive(Debug, Clone)]
 pub struct Handle {
     dataplane: Dataplane,
+    wireguard: Option<wireguard::Handle>,
     /// Where the node enforces policies on another plugin's network.
     #[doc(hidden)]
     pub foreign_pods: Option<ForeignPods>,
@@ -127,17 +136,31 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     let has_ipv4 = !config.ipv6_only;
     let ipam = blocking(move || open_ipam(&directory, config.pod_cidr, has_ipv4)).await?;
     let events = Recorder::start(&config.node, client.clone(), env, scope);
-    let ipam = review_damaged(ipam, &config.node, &netlink, &events).await?;
-    let policy = (!config.without.policy).then(|| policy_config(&config, &ipam));
+    let interfaces = crate::netlink::links_with_prefix(&netlink, link::HOST_PREFIX).await?;
+    let ipam = review_damaged(ipam, &config, interfaces.clone(), &events).await?;
+    let caches = Caches::open(&config, &events, &env.clock, scope).await;
+    let policy = caches.policies.clone().map(|cache| policy_config(&config, &ipam, &interfaces, cache));
     let ipam = Arc::new(Mutex::new(ipam));
     let catalog = SharedCatalog::default();
 
     // A socket runs one dump at a time, so each task has its own.
-    let setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), crate::netlink::open(scope)?);
+    let setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), &caches, crate::netlink::open(scope)?);
     remove_left_out(&config, &netlink, env).await?;
     let policy = policy.map(|policy| Enforcer::start(policy, client.clone(), events.clone(), env, scope));
-    let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
+    let updates = feed::updates(&feed::Source::ALL, Some(&caches.services), &client, env, scope);
     let (dataplane, tunnels) = dataplane::spawn(setup, updates, Some(events.clone()), env, scope);
+
+    let host = HostCheck {
+        config: config.clone(),
+        address: main_address,
+        ipam: ipam.clone(),
+        progress: dataplane.progress(),
+        netlink: crate::netlink::open(scope)?,
+    };
+    scope.spawn_lasting_until_cancelled("node-address", host.run(env.clock.clone()));
+    if config.localhost_node_ports && !config.without.proxy {
+        localhost::start(&config, catalog.clone(), dataplane.progress(), &env.clock, scope);
+    }
 
     if let Some(address) = config.own_dns() {
         dns_address::record(address, &config.state_dir).await;
@@ -151,11 +174,12 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
             foreign::filter_bridges(&config.node, &events, &env.clock).await;
         }
         let foreign_pods = policy.map(|policy| ForeignPods::new(policy, &config.sandboxes));
-        return Ok(Handle { dataplane, foreign_pods });
+        return Ok(Handle { dataplane, wireguard: None, foreign_pods });
     }
 
     let uplink = uplink(&netlink, main_address).await?;
     let mut source = None;
+    let mut wireguard = None;
     if let IpAddr::V4(address) = main_address {
         source = uplink.map(|_| address);
         let device = wireguard::Parts {
@@ -163,9 +187,11 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
             address,
             state_dir: config.state_dir.clone(),
             settings: config.encryption,
+            mtu: config.tunnel_mtu,
+            faults: config.faults.clone(),
             netlink: crate::netlink::open(scope)?,
         };
-        wireguard::start(device, tunnels.wireguard, client.clone(), env, scope);
+        wireguard = Some(wireguard::start(device, tunnels.wireguard, client.clone(), env, scope));
     }
 
     let report =
@@ -176,14 +202,16 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     let mtu = config.pod_mtu.or(uplink.and_then(|(_, mtu)| mtu));
     let pods = PodNetwork { ipam, netlink, dataplane: dataplane.clone(), policy, mtu, source, has_ipv4 };
     serve_cni(config.cni, Arc::new(pods), env, scope).await?;
+    caches.confirm().await;
 
-    Ok(Handle { dataplane, foreign_pods: None })
+    Ok(Handle { dataplane, wireguard, foreign_pods: None })
 }
 
 fn dataplane_setup(
     config: &Settings,
     catalog: SharedCatalog,
     ipam: Arc<Mutex<Ipam>>,
+    caches: &Caches,
     netlink: rtnetlink::Handle,
 ) -> Setup {
     let own_dns = config.ipv4_dns();
@@ -204,7 +232,14 @@ fn dataplane_setup(
         without_pod_network: config.without.pod_network,
         encrypt_pod_traffic: config.encryption.encrypt_pod_traffic,
         tunnel_mtu: config.tunnel_mtu,
+        faults: config.faults.clone(),
+        probe_cache: Some(caches.probes.clone()),
     }
+}
+
+/// Whether the kernel is known to lack the network of an earlier agent, as after a reboot or [`remove`].
+pub async fn is_absent() -> bool {
+    crate::proxy::presence::is_lost(ruleset::TABLE, "services").await
 }
 
 /// Take away what a stopped network left in the kernel on purpose, so that pods outlive the agent: rules, routes to
@@ -260,13 +295,17 @@ async fn start_dns(
     Ok(())
 }
 
-fn policy_config(config: &Settings, ipam: &Ipam) -> enforcer::Config {
+fn policy_config(config: &Settings, ipam: &Ipam, interfaces: &[String], cache: Cache) -> enforcer::Config {
     let (attribution, running) = if config.without.pod_network {
         (Attribution::Address, config.sandboxes.iter().flat_map(foreign::bindings).collect())
     } else {
-        (Attribution::Interface, ipam.allocations().map(|found| enforcer::sandbox_of(ipam, found)).collect())
+        // The runtime knows the pods whose records are damaged or missing.
+        let reported = config.sandboxes.iter().map(enforcer::reported_sandbox);
+        let mut running: BTreeMap<_, _> = reported.filter(|(interface, _)| interfaces.contains(interface)).collect();
+        running.extend(ipam.allocations().map(|found| enforcer::sandbox_of(ipam, found)));
+        (Attribution::Interface, running.into_iter().collect())
     };
-    enforcer::Config { node: config.node.clone(), own_dns: config.own_dns(), attribution, running }
+    enforcer::Config { node: config.node.clone(), own_dns: config.own_dns(), attribution, running, cache }
 }
 
 /// Starts the tasks that keep the paths between pods open, and report on them.
@@ -329,24 +368,24 @@ fn open_ipam(directory: &Path, range: Option<Ipv4Net>, has_ipv4: bool) -> Result
 /// Frees the addresses of damaged allocation files that no pod can have, and reports the others.
 async fn review_damaged(
     mut ipam: Ipam,
-    node: &str,
-    netlink: &rtnetlink::Handle,
+    config: &Settings,
+    interfaces: Vec<String>,
     events: &Recorder,
 ) -> Result<Ipam, StartError> {
     if ipam.damaged().is_empty() {
         return Ok(ipam);
     }
 
-    let interfaces = crate::netlink::links_with_prefix(netlink, link::HOST_PREFIX).await?;
     let ipam = blocking(move || ipam.free_damaged(&interfaces).map(|()| ipam)).await?;
 
+    let lost = if config.sandboxes.is_empty() { "NetworkPolicies and host ports" } else { "host ports" };
     for address in ipam.damaged() {
         let message = format!(
-            "cannot read the record of the pod address {address}; a pod that has it runs without its NetworkPolicies \
-             and host ports; delete that pod"
+            "cannot read the record of the pod address {address}; a pod that has it runs without its {lost}; \
+             delete that pod"
         );
         tracing::warn!("{message}");
-        events.record(node_reference(node), Level::Warning, "UnreadableAddressRecord", message);
+        events.record(node_reference(&config.node), Level::Warning, "UnreadableAddressRecord", message);
     }
     Ok(ipam)
 }
@@ -379,10 +418,15 @@ fn forward_packets(family: Family) -> Result<(), StartError> {
 }
 
 impl Handle {
-    /// Resolves when the first rules are in force.
+    /// Resolves when the first rules and routes are in force.
     pub async fn loaded(&self) -> Result<(), Stopped> {
         let mut progress = self.dataplane.progress();
-        progress.wait_for(|progress| progress.generation > 0).await.map(drop).map_err(|_closed| Stopped)
+        progress.wait_for(|progress| progress.generation > 0).await.map(drop).map_err(|_closed| Stopped)?;
+
+        match &self.wireguard {
+            Some(wireguard) => wireguard.started().await,
+            None => Ok(()),
+        }
     }
 
     /// Returns when everything that the watches had delivered before the call is in force.

@@ -9,7 +9,7 @@ use kube::Client;
 use quorate_env::{Env, Scope};
 
 use crate::dns;
-use crate::network::{self, CniConfig, Handle, RemoveError, Settings, StartError, Without, wireguard};
+use crate::network::{self, CniConfig, Faults, Handle, RemoveError, Settings, StartError, Without, wireguard};
 
 /// What the network is told when it starts.
 #[deprecated(note = "`run_agent` configures the network from an `AgentConfig`")]
@@ -68,6 +68,9 @@ impl Config {
             pod_mtu: self.mtu,
             tunnel_mtu: None,
             sandboxes: Vec::new(),
+            localhost_node_ports: false,
+            detect_address: None,
+            faults: Faults::default(),
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, mpsc};
 use self::catalog::Change;
 use crate::catalog::{self as current, Catalog, ServiceKey, SharedCatalog};
 use crate::network::dataplane::{self, Dataplane, Setup};
+use crate::network::faults::Faults;
 use crate::network::feed::{self, FEED_CAPACITY, Source, Update};
 use crate::network::ipam::Ipam;
 use crate::network::nodes::{NodeChange, NodeEntry, VxlanSettings};
@@ -142,13 +143,13 @@ fn converted<A: Send + 'static, B: Send + 'static>(
 /// Starts all watches.
 #[deprecated(note = "`run_agent` starts the network with its watches")]
 pub fn start_feed(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
-    converted(feed::updates(&Source::ALL, client, env, scope), event_of, scope)
+    converted(feed::updates(&Source::ALL, None, client, env, scope), event_of, scope)
 }
 
 /// Starts the watch of nodes alone.
 #[deprecated(note = "`reach::start` has its own watch")]
 pub fn nodes(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
-    converted(feed::updates(&[Source::Nodes], client, env, scope), event_of, scope)
+    converted(feed::updates(&[Source::Nodes], None, client, env, scope), event_of, scope)
 }
 
 /// What the owner task is started with.
@@ -186,6 +187,8 @@ pub fn start_dataplane(parts: Parts, feed: mpsc::Receiver<Event>, env: &Env, sco
         without_pod_network: false,
         encrypt_pod_traffic: false,
         tunnel_mtu: None,
+        faults: Faults::default(),
+        probe_cache: None,
     };
     let updates = converted(feed, |event| Some(update_of(event)), scope);
 

@@ -5,7 +5,7 @@
 //! has delivered its first list, so that a restarted agent does not take services away for a moment.
 //! Every [`CHECK_EVERY`] the task compares the kernel with the shadow and restores what another program has removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,15 @@ use quorate_env::{Backoff, Clock, Env, Scope};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::cache::Cache;
+use super::faults::{Faults, Subject};
 use super::feed::{FEED_CAPACITY, Source, Update};
 use super::ipam::Ipam;
 use super::liveness::{self, Liveness};
 use super::nodes::Nodes;
 use super::path_check::Targets;
 use super::paths::{Paths, Wanted};
+use super::peer_health::{Peer, PodPath};
 use super::routes::{self, NodeAddress};
 use super::service_table::{ServiceTable, Written};
 use super::wireguard::guard::Guard;
@@ -125,6 +128,8 @@ pub(crate) struct Setup {
     pub(crate) without_pod_network: bool,
     pub(crate) encrypt_pod_traffic: bool,
     pub(crate) tunnel_mtu: Option<u32>,
+    pub(crate) faults: Faults,
+    pub(crate) probe_cache: Option<Cache>,
 }
 
 /// What the owner task has decided about tunnels.
@@ -157,7 +162,7 @@ pub(crate) fn spawn(
         health: HealthChecks::new(setup.ipv6_address, env, scope),
         timing: Timing::new(&env.clock),
         paths: Paths::new(&setup, env),
-        liveness: Liveness::start(env.clock.clone(), scope),
+        liveness: Liveness::start(setup.probe_cache.clone(), env.clock.clone(), scope),
         targets,
         record: None,
         guard: Guard::default(),
@@ -352,7 +357,6 @@ impl Owner {
         let began = self.clock.now();
         if std::mem::take(&mut self.nodes_dirty) {
             self.take_nodes().await;
-            self.choose_probe_targets();
         }
         let dirty = std::mem::take(&mut self.dirty);
         self.plan_services(&dirty);
@@ -362,6 +366,10 @@ impl Owner {
                 tracing::error!(%error, "the service rules could not be written; they will be reloaded");
                 self.health.set_proxy_healthy(false);
                 self.loaded = false;
+                // Rules that are merely outdated still serve.
+                let cause = "the Service rules are missing and cannot be written; the node's log has the error of nft";
+                let is_absent = super::is_absent().await;
+                self.setup.faults.set(Subject::Rules, is_absent.then(|| cause.to_owned()));
                 self.dirty = dirty;
                 let delay = self.retry.next_delay();
                 self.flush_within(delay);
@@ -369,6 +377,7 @@ impl Owner {
             }
         };
         self.retry.reset();
+        self.setup.faults.set(Subject::Rules, None);
         if self.setup.proxy {
             self.timing.written(began, &self.clock);
         }
@@ -376,6 +385,7 @@ impl Owner {
         self.routes_dirty |= written.get(1).is_some_and(Written::changes_cluster_ips);
         if std::mem::take(&mut self.routes_dirty) || dirty.contains(&api_service()) {
             self.write_routes().await;
+            self.choose_probe_targets();
         }
         for (table, written) in self.tables.iter().zip(written) {
             table.forget_flows(&dirty, written).await;
@@ -466,8 +476,10 @@ impl Owner {
             }
             self.paths.converge().await;
         }
-        self.choose_probe_targets();
         self.targets.send_replace(self.paths.targets());
+        if self.missing.is_empty() {
+            self.choose_probe_targets();
+        }
         self.check_at = self.clock.now() + CHECK_EVERY;
     }
 
@@ -476,15 +488,20 @@ impl Owner {
         let (catalog, own) = (self.setup.catalog.read(), self.setup.viewpoint.node.as_str());
         let probes = self.setup.proxy && !self.setup.without_pod_network;
         let groups = catalog.services().filter(|_| probes).flat_map(|service| catalog.groups_of(&service.key));
-        let mut names: BTreeSet<&str> =
-            groups.flat_map(|group| &group.endpoints).filter_map(|endpoint| endpoint.node.as_deref()).collect();
-        names.remove(own);
+        let mut endpoints: BTreeMap<&str, BTreeSet<IpAddr>> = BTreeMap::new();
+        for endpoint in groups.flat_map(|group| &group.endpoints) {
+            if let Some(node) = endpoint.node.as_deref().filter(|node| *node != own) {
+                endpoints.entry(node).or_default().extend(endpoint.ready.then_some(endpoint.address));
+            }
+        }
+        let names: BTreeSet<&str> = endpoints.keys().copied().collect();
+
         let near = self.nodes.entries().filter(|it| it.node.ready && it.zone.as_deref() == self.nodes.zone(own));
         let near = near.filter_map(|it| Some((it.node.name.as_str(), it.unreachable.as_deref()?))).collect();
         let duties = witnesses::duties(own, &names, &near);
         let addressed = |names: BTreeSet<&str>| {
-            let address = |name: &str| self.nodes.entry(name)?.address(self.setup.underlay);
-            names.into_iter().filter_map(|name| Some((name.to_owned(), address(name)?))).collect()
+            let peer = |name: &str| self.peer(name, endpoints.get(name)?);
+            names.into_iter().filter_map(|name| Some((name.to_owned(), peer(name)?))).collect()
         };
         // A witness stays one, so that a cluster at the threshold does not rewrite all its Nodes again and again.
         let published = self.nodes.entry(own).map(|entry| entry.unreachable.clone());
@@ -492,6 +509,19 @@ impl Owner {
         let targets =
             liveness::Targets { probed: addressed(duties.probed), reported: addressed(duties.reported), published };
         self.liveness.targets.send_replace(targets);
+    }
+
+    /// How to probe a node with these ready endpoints. The path to its pods counts once this node has written its routes.
+    fn peer(&self, name: &str, endpoints: &BTreeSet<IpAddr>) -> Option<Peer> {
+        let entry = self.nodes.entry(name)?;
+        let family = self.setup.underlay;
+        let written = self.targets.borrow();
+
+        let source = family.pick(written.source.map(IpAddr::V4), written.ipv6_source.map(IpAddr::V6));
+        let range = family.pick(entry.node.pods.map(IpNet::V4), entry.ipv6_pods.map(IpNet::V6));
+        let path = source.zip(range).and_then(|(source, range)| PodPath::new(source, range, endpoints.iter().copied()));
+
+        Some(Peer { address: entry.address(family)?, path })
     }
 
     /// Ranges of pods.

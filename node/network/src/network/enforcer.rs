@@ -15,7 +15,9 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::cache::Cache;
 use super::dataplane::{CHECK_EVERY, COALESCE, COMMAND_CAPACITY, Stopped};
+use super::foreign::ForeignSandbox;
 use super::ipam::{Allocation, Ipam};
 use super::link;
 use super::member_feed::{self, Item};
@@ -83,17 +85,24 @@ pub(super) fn sandbox_of(ipam: &Ipam, allocation: &Allocation) -> (String, Sandb
     (link::host_name(&allocation.sandbox, &allocation.interface), sandbox)
 }
 
+/// The same from the runtime's report. Runtimes name a pod's interface `eth0`.
+pub(super) fn reported_sandbox(reported: &ForeignSandbox) -> (String, Sandbox) {
+    let sandbox = Sandbox { pod: (reported.namespace.clone(), reported.name.clone()), addresses: reported.ips.clone() };
+    (link::host_name(&reported.id, "eth0"), sandbox)
+}
+
 pub(super) struct Config {
     pub(super) node: String,
     pub(super) own_dns: Option<IpAddr>,
     pub(super) attribution: Attribution,
     /// The sandboxes from before a restart.
     pub(super) running: Vec<(String, Sandbox)>,
+    pub(super) cache: Cache,
 }
 
 impl Enforcer {
     pub(super) fn start(config: Config, client: Client, events: Recorder, env: &Env, scope: &Scope) -> Self {
-        let Config { node, own_dns, attribution, running } = config;
+        let Config { node, own_dns, attribution, running, cache } = config;
         let mut engine = Engine::new(own_dns);
         for (interface, sandbox) in running {
             engine.set_sandbox(&interface, Some(sandbox));
@@ -104,7 +113,8 @@ impl Enforcer {
             node: node.clone(),
             attribution,
             own_dns,
-            policies: Watch::new(&client, POLICIES, env),
+            policies: Watch::new(&client, POLICIES, &cache, env),
+            cache,
             peers: None,
             sources: None,
             table: Table::Unknown,
@@ -198,8 +208,8 @@ enum Change<K, T> {
 }
 
 impl<K: Ord, T> Watch<K, T> {
-    fn new(client: &Client, path: &'static str, env: &Env) -> Self {
-        Self::of(watch::events(client, path, env).map(|event| Item::Event(0, event)).boxed())
+    fn new(client: &Client, path: &'static str, cache: &Cache, env: &Env) -> Self {
+        Self::of(cache.wrap(vec![path], watch::events(client, path, env).map(|event| Item::Event(0, event)).boxed()))
     }
 
     fn of(events: BoxStream<'static, Item>) -> Self {
@@ -299,6 +309,7 @@ struct Task {
     attribution: Attribution,
     own_dns: Option<IpAddr>,
     policies: Watch<Key, Policy>,
+    cache: Cache,
     peers: Option<Peers>,
     /// Runs only while a policy names a cluster.
     sources: Option<Watch<Key, Sources>>,
@@ -377,18 +388,28 @@ impl Task {
         let deadline = self.awaited.map_or(self.env.clock.now() + PEERS_DEADLINE, |(_, deadline)| deadline);
         self.awaited = self.policies.revision.map(|revision| (revision, deadline));
         if self.engine.has_policies() {
-            self.peers.get_or_insert_with(|| Peers {
-                pods: Watch::of(member_feed::items(member_feed::PEERS, vec![("pods", PEERS)], &self.client, &self.env)),
-                namespaces: Watch::new(&self.client, NAMESPACES, &self.env),
+            self.peers.get_or_insert_with(|| {
+                let pods = member_feed::items(member_feed::PEERS, vec![("pods", PEERS)], &self.client, &self.env);
+                Peers {
+                    pods: Watch::of(self.cache.wrap(vec![PEERS], pods)),
+                    namespaces: Watch::new(&self.client, NAMESPACES, &self.cache, &self.env),
+                }
             });
-        } else if self.peers.take().is_some() {
-            self.engine.replace_pods(BTreeMap::new());
-            self.engine.replace_namespaces(BTreeMap::new());
+        } else {
+            self.cache.forget(PEERS);
+            self.cache.forget(NAMESPACES);
+            if self.peers.take().is_some() {
+                self.engine.replace_pods(BTreeMap::new());
+                self.engine.replace_namespaces(BTreeMap::new());
+            }
         }
         if self.engine.names_clusters() {
-            self.sources.get_or_insert_with(|| Watch::new(&self.client, SERVICES, &self.env));
-        } else if self.sources.take().is_some() {
-            self.engine.replace_sources(BTreeMap::new());
+            self.sources.get_or_insert_with(|| Watch::new(&self.client, SERVICES, &self.cache, &self.env));
+        } else {
+            self.cache.forget(SERVICES);
+            if self.sources.take().is_some() {
+                self.engine.replace_sources(BTreeMap::new());
+            }
         }
         self.flush_within(COALESCE);
     }

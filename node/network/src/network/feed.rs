@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
+use super::cache::Cache;
 use super::member_feed::{self, Item};
 use super::nodes::{NodeChange, NodeEntry};
 use super::watch::{self, Object};
@@ -56,10 +57,19 @@ impl Source {
     }
 }
 
-pub(crate) fn updates(sources: &[Source], client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
+pub(crate) fn updates(
+    sources: &[Source],
+    cache: Option<&Cache>,
+    client: &Client,
+    env: &Env,
+    scope: &Scope,
+) -> mpsc::Receiver<Update> {
     let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
     let named = sources.iter().map(|source| (source.path().rsplit('/').next().unwrap_or_default(), source.path()));
     let mut items = member_feed::items(member_feed::NETWORK, named.collect(), client, env);
+    if let Some(cache) = cache {
+        items = cache.wrap(sources.iter().map(|source| source.path()).collect(), items);
+    }
     let mut lists: Vec<(Source, Batch)> = sources.iter().map(|source| (*source, Batch::default())).collect();
     scope.spawn_lasting_until_cancelled("network-feed", async move {
         while let Some(item) = items.next().await {

@@ -165,6 +165,10 @@ impl Ipam {
         self.has_ipv4
     }
 
+    pub(super) fn has_ipv6(&self) -> bool {
+        self.ipv6_range.is_some()
+    }
+
     /// Those that the pod has.
     pub(super) fn addresses_of(&self, allocation: &Allocation) -> Vec<IpAddr> {
         let ipv4 = self.has_ipv4.then_some(IpAddr::V4(allocation.address));

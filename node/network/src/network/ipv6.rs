@@ -37,6 +37,11 @@ pub fn check_available() -> std::io::Result<()> {
 /// Turns forwarding on.
 pub(super) fn enable() -> std::io::Result<()> {
     check_available()?;
+    forward()
+}
+
+/// The same on a node that already uses IPv6.
+pub(super) fn forward() -> std::io::Result<()> {
     let settings = Path::new(SETTINGS);
     if is(&settings.join("all/forwarding"), "1")? {
         return Ok(());

@@ -1,9 +1,8 @@
 //! Probes the nodes behind this node's endpoints, so that a dead one gets no new connections long before the control plane
 //! marks its endpoints unready.
 //!
-//! A probe is a TCP connection to the node's API port. A refusal counts as an answer, because pods outlive their agent. A
-//! node that has never answered is not judged: a firewall may drop the probes. In a large cluster nodes share
-//! this work ([`super::witnesses`]).
+//! [`super::peer_health`] has the probes. A node whose pods cannot be reached counts as dead too. In a large cluster nodes
+//! share this work ([`super::witnesses`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -18,21 +17,23 @@ use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+use super::cache::Cache;
+use super::peer_health::{Health, Peer};
 use super::witnesses::{ANNOTATION, PROBED_MAX};
 use crate::SERVER_PORT;
 use crate::catalog::Group;
 
-/// With the next two, a dead node is found within 8 s.
+/// A dead node fails its third round within 8 s.
 const PERIOD: Duration = Duration::from_secs(2);
 pub(super) const DEADLINE: Duration = Duration::from_millis(1900);
-const FAILURES_TO_DIE: u32 = 3;
+const CACHED_LIST: &str = "peers";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Targets {
-    /// Addresses by node name.
-    pub(super) probed: BTreeMap<String, IpAddr>,
+    /// By node name.
+    pub(super) probed: BTreeMap<String, Peer>,
     /// Dead by their witnesses' word. Some of them are probed in each round, and one that answers is not avoided.
-    pub(super) reported: BTreeMap<String, IpAddr>,
+    pub(super) reported: BTreeMap<String, Peer>,
     /// `None` unless this node is to be a witness.
     pub(super) published: Option<Published>,
 }
@@ -44,7 +45,7 @@ pub(super) type Report = watch::Receiver<Option<String>>;
 
 #[derive(Default, PartialEq)]
 struct Findings {
-    failures: BTreeMap<String, u32>,
+    peers: BTreeMap<String, Health>,
     /// Reported nodes whose latest probe was answered.
     refuted: BTreeSet<String>,
 }
@@ -56,11 +57,14 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    pub(super) fn start(clock: Clock, scope: &Scope) -> Self {
+    /// The `cache` keeps a dead node avoided across a restart, after which it would count as one that never answered.
+    pub(super) fn start(cache: Option<Cache>, clock: Clock, scope: &Scope) -> Self {
         let (targets, mut wanted) = watch::channel(Targets::default());
         let ((found, dead), (due, report)) = (watch::channel(BTreeSet::new()), watch::channel(None));
-        let (noted, mut findings) = watch::channel(Findings::default());
-        scope.spawn_until_cancelled("node-probes", probe_rounds(wanted.clone(), noted, clock));
+        let cached = cache.as_ref().and_then(|cache| cache.get(CACHED_LIST)).unwrap_or_default();
+        let peers = cached.into_iter().filter_map(|(name, text)| Some((name, serde_json::from_str(&text).ok()?)));
+        let (noted, mut findings) = watch::channel(Findings { peers: peers.collect(), ..Findings::default() });
+        scope.spawn_until_cancelled("node-probes", probe_rounds(wanted.clone(), noted, cache, clock));
         scope.spawn_until_cancelled("dead-nodes", async move {
             loop {
                 let (dead, report) = verdict(&wanted.borrow_and_update(), &findings.borrow_and_update());
@@ -83,32 +87,47 @@ impl Liveness {
 
 /// The dead nodes, and the annotation that is to be written.
 fn verdict(targets: &Targets, findings: &Findings) -> (BTreeSet<String>, Option<String>) {
-    let failed = findings.failures.iter().filter(|(_, count)| **count >= FAILURES_TO_DIE).map(|(name, _)| name);
+    let failed = findings.peers.iter().filter(|(_, health)| health.is_avoided()).map(|(name, _)| name);
     let report = failed.clone().map(String::as_str).collect::<Vec<_>>().join(",");
     let is_due = targets.published.as_ref().is_some_and(|published| published.as_ref() != Some(&report));
     let reported = targets.reported.keys().filter(|name| !findings.refuted.contains(*name));
     (failed.chain(reported).cloned().collect(), is_due.then_some(report))
 }
 
-async fn probe_rounds(wanted: watch::Receiver<Targets>, findings: watch::Sender<Findings>, clock: Clock) {
-    let round = |targets: Vec<(&String, &IpAddr)>| {
-        join_all(
-            targets.into_iter().map(|(name, address)| probe(name.clone(), *address, clock.clone())).collect::<Vec<_>>(),
-        )
-    };
+async fn probe_rounds(
+    mut wanted: watch::Receiver<Targets>,
+    findings: watch::Sender<Findings>,
+    cache: Option<Cache>,
+    clock: Clock,
+) {
+    // A round before the targets are known would discard the cached findings.
+    if wanted.changed().await.is_err() {
+        return;
+    }
+
     for turn in 0_usize.. {
-        let (next, Targets { probed, reported, .. }) = (clock.now() + PERIOD, wanted.borrow().clone());
+        let next = clock.now() + PERIOD;
+        let Targets { probed, reported, .. } = wanted.borrow().clone();
         let first = turn.wrapping_mul(PROBED_MAX).checked_rem(reported.len()).unwrap_or(0);
         let checked = reported.iter().cycle().skip(first).take(PROBED_MAX.min(reported.len()));
-        let (answers, checks) = tokio::join!(round(probed.iter().collect()), round(checked.collect()));
+
+        let known = |name: &str| findings.borrow().peers.get(name).copied().unwrap_or_default();
+        let probes: Vec<_> = probed.iter().map(|(name, peer)| probe(name, peer, known(name), &clock)).collect();
+        let checks: Vec<_> = checked.map(|(name, peer)| probe(name, peer, Health::FAILED, &clock)).collect();
+        let (peers, checks) = tokio::join!(join_all(probes), join_all(checks));
+
+        if let Some(cache) = &cache {
+            let list = peers.iter().map(|(name, health)| (name.clone(), json!(health).to_string()));
+            cache.set(CACHED_LIST, list.collect());
+        }
         findings.send_modify(|findings| {
-            findings.failures = count(&findings.failures, answers);
+            findings.peers = peers.into_iter().collect();
             findings.refuted.retain(|name| reported.contains_key(name));
-            for (name, has_answered) in checks {
-                if has_answered {
-                    findings.refuted.insert(name)
-                } else {
+            for (name, health) in checks {
+                if health.is_avoided() {
                     findings.refuted.remove(&name)
+                } else {
+                    findings.refuted.insert(name)
                 };
             }
         });
@@ -125,25 +144,17 @@ pub(super) async fn publish(node: String, api: Api<Node>, mut report: Report, cl
     std::future::pending::<()>().await;
 }
 
-async fn probe(name: String, address: IpAddr, clock: Clock) -> (String, bool) {
-    (name, answers(address, &clock).await)
+async fn probe(name: &str, peer: &Peer, before: Health, clock: &Clock) -> (String, Health) {
+    (name.to_owned(), before.probe(peer, clock).await)
 }
 
+/// A refusal counts as an answer, because pods outlive their agent.
 pub(super) async fn answers(address: impl Into<IpAddr>, clock: &Clock) -> bool {
     match clock.timeout(DEADLINE, TcpStream::connect((address.into(), SERVER_PORT))).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
         Err(_elapsed) => false,
     }
-}
-
-/// Failures in a row of each node that has ever answered.
-fn count(before: &BTreeMap<String, u32>, answers: Vec<(String, bool)>) -> BTreeMap<String, u32> {
-    let counted = answers.into_iter().filter_map(|(name, answered)| {
-        let failures = if answered { 0 } else { before.get(&name)?.saturating_add(1) };
-        Some((name, failures))
-    });
-    counted.collect()
 }
 
 /// `group` without the endpoints on `dead` nodes; `None` if it has none there.
@@ -157,11 +168,17 @@ fn without(group: &Group, dead: &BTreeSet<String>) -> Option<Group> {
 }
 
 /// The groups of a Service without its endpoints on `dead` nodes; `None` if that changes nothing, or would leave a port
-/// without a ready endpoint.
+/// without a ready endpoint in one of its IP families.
 pub(super) fn living<'a>(groups: impl Iterator<Item = &'a Group>, dead: &BTreeSet<String>) -> Option<Vec<Group>> {
-    fn served<'g>(groups: impl Iterator<Item = &'g Group>) -> BTreeSet<&'g str> {
-        let ready = groups.filter(|group| group.endpoints.iter().any(|endpoint| endpoint.ready));
-        ready.flat_map(|group| &group.ports).map(|port| port.name.as_str()).collect()
+    fn served<'g>(groups: impl Iterator<Item = &'g Group>) -> BTreeSet<(&'g str, bool)> {
+        let mut served = BTreeSet::new();
+        for group in groups {
+            let ready = group.endpoints.iter().filter(|endpoint| endpoint.ready);
+            for is_ipv4 in ready.map(|endpoint| endpoint.address.is_ipv4()).collect::<BTreeSet<_>>() {
+                served.extend(group.ports.iter().map(|port| (port.name.as_str(), is_ipv4)));
+            }
+        }
+        served
     }
     if dead.is_empty() {
         return None;
@@ -180,19 +197,11 @@ mod tests {
     use crate::catalog::samples::{endpoint, slice};
 
     #[test]
-    fn only_a_node_that_has_answered_can_fail() {
-        let round = |before, a, b| count(&before, vec![("a".to_owned(), a), ("b".to_owned(), b)]);
-        let failing = round(round(round(BTreeMap::new(), true, false), false, false), false, false);
-        assert_eq!(failing, BTreeMap::from([("a".to_owned(), 2)]));
-        assert_eq!(round(failing, true, false)["a"], 0);
-    }
-
-    #[test]
     fn a_node_s_own_probe_overrules_the_witnesses() {
-        let reported = ["a", "b"].map(|name| (name.to_owned(), IpAddr::from([10, 0, 0, 1]))).into();
+        let reported =
+            ["a", "b"].map(|name| (name.to_owned(), Peer { address: IpAddr::from([10, 0, 0, 1]), path: None })).into();
         let targets = Targets { reported, published: Some(Some(String::new())), ..Targets::default() };
-        let findings =
-            Findings { failures: [("c".to_owned(), FAILURES_TO_DIE)].into(), refuted: ["a".to_owned()].into() };
+        let findings = Findings { peers: [("c".to_owned(), Health::FAILED)].into(), refuted: ["a".to_owned()].into() };
         assert_eq!(verdict(&targets, &findings), (["b".to_owned(), "c".to_owned()].into(), Some("c".to_owned())));
         assert_eq!(verdict(&targets, &Findings::default()).1, None, "an annotation that is right is not written again");
     }
@@ -204,5 +213,8 @@ mod tests {
         let left = |dead: &[&str]| living(groups.iter(), &dead.iter().map(|name| (*name).to_owned()).collect());
         assert_eq!(left(&["a"]).unwrap()[0].endpoints, [on("10.0.0.2", "b")]);
         assert!(left(&["a", "b"]).is_none());
+
+        let ipv6 = slice("web", "web", [on("fd00::1", "a")]).groups;
+        assert!(living(groups.iter().chain(&ipv6), &["a".to_owned()].into()).is_none(), "the last one of a family");
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn direct(source: Ipv4Addr, peer: Ipv4Addr, pods: Ipv4Net, cloc
     }
     // The silence may be that of a network without ICMP, or of a blackhole route in the peer. So only a failed connection
     // from the pod address shows a block; a node behind an address check finds that itself.
-    match tokio::join!(passes_icmp(peer, clock), is_answered(source, peer, None, clock)) {
+    match tokio::join!(passes_icmp(peer.into(), clock), is_answered(source, peer, None, clock)) {
         (_, Ok(false)) | (true, Err(_)) => Finding::Blocked,
         (false, Ok(true)) => Finding::Works,
         (true, Ok(true)) | (false, Err(_)) => Finding::Unknown,
@@ -70,8 +70,25 @@ pub(super) async fn ipv6(source: Ipv6Addr, peer: IpAddr, pods: Ipv6Net, clock: &
 }
 
 /// Whether a TCP handshake gets any answer, including a reset or an ICMP error.
-async fn is_answered<A: Into<IpAddr>>(source: A, target: A, ttl: Option<i32>, clock: &Clock) -> std::io::Result<bool> {
-    let (source, target): (IpAddr, IpAddr) = (source.into(), target.into());
+pub(super) async fn is_answered<A: Into<IpAddr>>(
+    source: A,
+    target: A,
+    ttl: Option<i32>,
+    clock: &Clock,
+) -> std::io::Result<bool> {
+    let socket = socket(source.into(), ttl)?;
+    Ok(clock.timeout(DEADLINE, socket.connect(SocketAddr::new(target.into(), SERVER_PORT))).await.is_ok())
+}
+
+/// Whether `target` itself accepts or refuses a connection.
+pub(super) async fn reaches(source: IpAddr, target: IpAddr, clock: &Clock) -> bool {
+    let attempt = async { socket(source, None)?.connect(SocketAddr::new(target, SERVER_PORT)).await };
+    let outcome = clock.timeout(DEADLINE, attempt).await;
+
+    outcome.is_ok_and(|connected| connected.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused))
+}
+
+fn socket(source: IpAddr, ttl: Option<i32>) -> std::io::Result<TcpSocket> {
     let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind(SocketAddr::new(source, 0))?;
     match ttl {
@@ -79,13 +96,14 @@ async fn is_answered<A: Into<IpAddr>>(source: A, target: A, ttl: Option<i32>, cl
         Some(ttl) => setsockopt(&socket, sockopt::Ipv6Ttl, &ttl)?,
         None => {}
     }
-    Ok(clock.timeout(DEADLINE, socket.connect(SocketAddr::from((target, SERVER_PORT)))).await.is_ok())
+    Ok(socket)
 }
 
 /// Whether the peer's ICMP errors arrive at this node's own address. No node listens on this port for UDP.
-async fn passes_icmp(peer: Ipv4Addr, clock: &Clock) -> bool {
+pub(super) async fn passes_icmp(peer: IpAddr, clock: &Clock) -> bool {
     let attempt = async {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
+        let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0)).await?;
         socket.connect((peer, SERVER_PORT)).await?;
         socket.send(&[]).await?;
         socket.ready(tokio::io::Interest::ERROR).await?;

@@ -160,7 +160,9 @@ impl ServiceTable {
         if fronts.is_empty() {
             return;
         }
-        let addresses = self.addresses.clone();
+        // The rules serve node ports and host ports on every address of the machine.
+        let mut addresses = quorate_env::blocking(local_addresses).await;
+        addresses.extend(&self.addresses);
         let stale = move |flow: &TrackedFlow| {
             let (address, port) = flow.front;
             let at_address = fronts.get(&(Some(address), port));
@@ -180,4 +182,16 @@ impl ServiceTable {
             Err(error) => tracing::warn!(%error, "UDP flows to endpoints that went away may go on"),
         }
     }
+}
+
+fn local_addresses() -> BTreeSet<IpAddr> {
+    let interfaces = nix::ifaddrs::getifaddrs()
+        .inspect_err(|error| tracing::warn!(%error, "cannot list the machine's addresses; stale UDP flows may go on"));
+
+    let addresses = interfaces.into_iter().flatten().filter_map(|interface| {
+        let address = interface.address?;
+        let ipv4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
+        ipv4.or(address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
+    });
+    addresses.collect()
 }

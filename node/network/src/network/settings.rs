@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
 
+use super::faults::Faults;
 use super::foreign::ForeignSandbox;
 use super::wireguard;
 use crate::dns;
@@ -32,10 +33,15 @@ pub struct Settings {
     pub cni: CniConfig,
     /// MTU of pod interfaces; that of the node's own interface when absent.
     pub pod_mtu: Option<u32>,
-    /// Overrides the MTU that VXLAN derives from the node's own interface.
+    /// Overrides the MTU that tunnels take from the node's own interface.
     pub tunnel_mtu: Option<u32>,
-    /// The sandboxes that another plugin has connected before a restart.
+    /// The sandboxes from before a restart, as the runtime reports them.
     pub sandboxes: Vec<ForeignSandbox>,
+    pub localhost_node_ports: bool,
+    /// Finds the machine's address, if the node's may change.
+    pub detect_address: Option<fn() -> Option<IpAddr>>,
+    /// Receives what the network cannot repair.
+    pub faults: Faults,
 }
 
 impl Settings {

@@ -17,7 +17,7 @@ use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourAddRequest, RouteMessageBuilder};
 use sha2::{Digest, Sha256};
 
-use super::routes;
+use super::{mtu, routes};
 use crate::netlink::{self, Doing, NetlinkError};
 use crate::proxy::family::Family;
 use crate::proxy::nft;
@@ -31,13 +31,8 @@ pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(82);
 /// Linux's default for VXLAN, which firewalls of other Kubernetes distributions already allow.
 pub(super) const DEFAULT_PORT: u16 = 8472;
 const NETWORK_ID: u32 = 81;
-/// Outer IPv4, UDP and VXLAN headers, and the inner Ethernet header.
-const OVERHEAD: u32 = 50;
-const OVERHEAD_IPV6: u32 = 70;
-const WIREGUARD_OVERHEAD: u32 = 60;
 /// Below this the kernel turns IPv6 off on the device. The outer packets are then fragmented.
 const IPV6_MIN_MTU: u32 = 1280;
-const ETHERNET_MTU: u32 = 1500;
 const MEMBER_BLOCK: u8 = 241;
 /// A unique local /64.
 const MEMBER_BLOCK_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd51, 0x756f, 0x7261, 0x7465, 0, 0, 0, 0);
@@ -122,6 +117,14 @@ impl End {
     pub(super) fn family(self) -> Family {
         if self.outer.is_ipv4() { Family::V4 } else { Family::V6 }
     }
+
+    async fn device_mtu(self, handle: &Handle) -> Result<u32, NetlinkError> {
+        let encryption = if self.is_encrypted { mtu::WIREGUARD } else { 0 };
+        let overhead = self.family().pick(mtu::VXLAN, mtu::VXLAN_OVER_IPV6) + encryption;
+        let mtu = mtu::of_tunnel(handle, self.outer, self.mtu, overhead).await?;
+
+        Ok(if self.carries_ipv6 { mtu.max(IPV6_MIN_MTU) } else { mtu })
+    }
 }
 
 /// The properties of the device that decide whether peers reach it.
@@ -129,13 +132,15 @@ impl End {
 struct Device {
     mac: Vec<u8>,
     port: Option<u16>,
+    source: Option<IpAddr>,
     has_udp_checksum: bool,
 }
 
 impl Device {
     /// Whether it can serve `end`. These properties cannot change once it exists.
     fn fits(&self, end: End) -> bool {
-        self.port == Some(end.port) && !(end.is_encrypted && self.has_udp_checksum)
+        let has_source = self.source.is_none_or(|source| source.is_unspecified() || source == end.outer);
+        has_source && self.port == Some(end.port) && !(end.is_encrypted && self.has_udp_checksum)
     }
 }
 
@@ -152,6 +157,8 @@ async fn inspect(handle: &Handle, index: u32) -> Result<Device, NetlinkError> {
                 for setting in settings {
                     match setting {
                         InfoVxlan::Port(port) => device.port = Some(port),
+                        InfoVxlan::Local(source) => device.source = Some(source.into()),
+                        InfoVxlan::Local6(source) => device.source = Some(source.into()),
                         InfoVxlan::UDPCsum(is_on) => device.has_udp_checksum = is_on,
                         _ => {}
                     }
@@ -163,10 +170,11 @@ async fn inspect(handle: &Handle, index: u32) -> Result<Device, NetlinkError> {
     Ok(device)
 }
 
-/// Whether the device exists with the addresses that peers expect. udev may give it another hardware address.
+/// Whether the device exists with its MTU and the addresses that peers expect. udev may give it another hardware address.
 pub(super) async fn is_intact(handle: &Handle, end: End) -> Result<bool, NetlinkError> {
     let Some(index) = find(handle, end.inner).await? else { return Ok(false) };
-    Ok(inspect(handle, index).await?.mac == mac(end.outer))
+    Ok(inspect(handle, index).await?.mac == mac(end.outer)
+        && mtu::is_set(handle, index, end.device_mtu(handle).await?).await?)
 }
 
 /// The device's index, if it exists and has this inner address.
@@ -204,11 +212,7 @@ async fn set_up(handle: &Handle, end: End) -> Result<u32, NetlinkError> {
         handle.link().add(device.build()).execute().await.doing("create the VXLAN device")?;
         netlink::index_of(handle, DEVICE).await?
     };
-    let overhead = if end.outer.is_ipv4() { OVERHEAD } else { OVERHEAD_IPV6 };
-    let mtu = end.mtu.or(uplink.and_then(|(_, mtu)| mtu)).unwrap_or(ETHERNET_MTU).saturating_sub(overhead);
-    let mtu = if end.is_encrypted { mtu.saturating_sub(WIREGUARD_OVERHEAD) } else { mtu };
-    let mtu = if end.carries_ipv6 { mtu.max(IPV6_MIN_MTU) } else { mtu };
-    let settings = LinkUnspec::new_with_index(index).mtu(mtu);
+    let settings = LinkUnspec::new_with_index(index).mtu(end.device_mtu(handle).await?);
     handle.link().set(settings.up().build()).execute().await.doing("configure the VXLAN device")?;
     match end.inner {
         IpAddr::V4(_) => {

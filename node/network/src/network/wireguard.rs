@@ -20,6 +20,8 @@ use quorate_env::{Env, Scope};
 use tokio::sync::watch;
 
 use self::plan::Plan;
+use super::dataplane::Stopped;
+use super::faults::Faults;
 
 mod delivery;
 mod device;
@@ -71,11 +73,24 @@ pub(super) struct Parts {
     pub(super) address: Ipv4Addr,
     pub(super) state_dir: PathBuf,
     pub(super) settings: Settings,
+    /// Of the network between nodes, if it is configured.
+    pub(super) mtu: Option<u32>,
+    pub(super) faults: Faults,
     pub(super) netlink: rtnetlink::Handle,
 }
 
+#[derive(Debug, Clone)]
+pub(super) struct Handle(watch::Receiver<Option<keeper::Status>>);
+
+impl Handle {
+    /// Resolves after the first attempt to set up the device and its routes.
+    pub(super) async fn started(&self) -> Result<(), Stopped> {
+        self.0.clone().wait_for(Option::is_some).await.map(drop).map_err(|_closed| Stopped)
+    }
+}
+
 /// Starts the tasks, which are idle while no plan is active.
-pub(super) fn start(parts: Parts, plans: Plans, client: kube::Client, env: &Env, scope: &Scope) {
+pub(super) fn start(parts: Parts, plans: Plans, client: kube::Client, env: &Env, scope: &Scope) -> Handle {
     let (publish, status) = watch::channel(None);
     let is_key_taken = Arc::<AtomicBool>::default();
     let reporter = report::Reporter {
@@ -84,10 +99,11 @@ pub(super) fn start(parts: Parts, plans: Plans, client: kube::Client, env: &Env,
         api: kube::Api::all(client),
         demands_encryption: parts.settings.encrypt_pod_traffic,
         plans: plans.clone(),
-        status,
+        status: status.clone(),
         clock: env.clock.clone(),
     };
     scope.spawn_lasting_until_cancelled("wireguard-keys", reporter.clone().keep_annotations());
     scope.spawn_lasting_until_cancelled("wireguard-check", reporter.keep_condition());
     scope.spawn_lasting_until_cancelled("wireguard", keeper::run(parts, plans, publish, is_key_taken, env.clone()));
+    Handle(status)
 }

@@ -16,6 +16,7 @@ use super::keyring::{self, Keyring};
 use super::plan::{Peer, Plan};
 use super::{DEVICE, Parts, Plans, link, networks};
 use crate::netlink;
+use crate::network::faults::Subject;
 use crate::network::routes;
 
 /// How often the device and its routes are checked, and a failure is retried.
@@ -64,6 +65,8 @@ pub(super) async fn run(
             is_removed = !plan.is_active() && outcome.is_ok();
             is_idle = is_removed;
             let status = state.status(outcome.err());
+            let is_cut_off = plan.encrypts_nodes && state.device.is_none();
+            parts.faults.set(Subject::WireGuard, status.failure.clone().filter(|_| is_cut_off));
             let before = publish.borrow().clone().unwrap_or_default();
             if let Some(error) = status.failure.as_ref().filter(|_| status.failure != before.failure) {
                 tracing::warn!(error, "encrypted traffic is dropped until WireGuard is set up; retrying");
@@ -109,7 +112,8 @@ impl State {
             device.configure(&wanted.0, &wanted.1).await?;
         }
         self.configured = Some(wanted);
-        self.link = Some(link::converge(&parts.netlink, device.index, parts.address, plan, self.link.take()).await?);
+        self.link =
+            Some(link::converge(&parts.netlink, device.index, parts.address, parts.mtu, plan, self.link.take()).await?);
         rotated
     }
 

@@ -77,7 +77,8 @@ fn entries(peers: &[Peer], handshakes: &BTreeMap<PublicKey, bool>) -> BTreeMap<P
         let used = peer.keys.iter().rposition(|key| handshakes.get(key) == Some(&true)).unwrap_or(0);
         for (at, key) in peer.keys.iter().enumerate() {
             let ranges = if at == used { peer.ranges.clone() } else { Vec::new() };
-            let keepalive = if at > used { PROBE_SECONDS } else { 0 };
+            let keepalive =
+                if at > used { PROBE_SECONDS } else { peer.keepalive().filter(|_| at == used).unwrap_or(0) };
             entries.insert(*key, Entry { endpoint: peer.endpoint, ranges, keepalive });
         }
     }

@@ -9,13 +9,10 @@ use rtnetlink::{Handle, LinkUnspec, RouteMessageBuilder};
 
 use super::plan::Plan;
 use crate::netlink::{self, Doing, NetlinkError};
-use crate::network::routes;
+use crate::network::{mtu, routes};
 
 /// Marks routes through the device.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(83);
-/// Outer IPv4 and UDP headers, and WireGuard's header and tag.
-const OVERHEAD: u32 = 60;
-const ETHERNET_MTU: u32 = 1500;
 pub(super) const MAX_MTU: u16 = 9000;
 /// Towards other clusters. An uplink's jumbo frames end at the first router, and some clouds carry only 1,460 bytes.
 const WAN_MTU: u32 = 1400;
@@ -34,11 +31,11 @@ pub(super) async fn converge(
     handle: &Handle,
     index: u32,
     outer: Ipv4Addr,
+    underlay_mtu: Option<u32>,
     plan: &Plan,
     written: Option<Settings>,
 ) -> Result<Settings, NetlinkError> {
-    let uplink = netlink::interface_of(handle, outer).await?.and_then(|(_, mtu)| mtu).unwrap_or(ETHERNET_MTU);
-    let mtu = uplink.saturating_sub(OVERHEAD).min(MAX_MTU.into());
+    let mtu = mtu::of_tunnel(handle, outer.into(), underlay_mtu, mtu::WIREGUARD).await?.min(MAX_MTU.into());
     let settings = Settings { index, mtu, node_address: plan.node_address(), tunnel_address: plan.address };
     let remote_routes = remote_routes(plan);
     let wanted: BTreeSet<&Ipv4Net> = plan.node_ranges.iter().chain(&remote_routes).collect();
@@ -56,7 +53,7 @@ pub(super) async fn converge(
     let far = remote_routes.iter().map(|range| (*range, settings.tunnel_address, mtu.min(WAN_MTU)));
     let missing: Vec<_> = near.chain(far).filter(|(range, ..)| !present.contains(range)).collect();
     // Routes vanish when another program takes the device down or removes its address.
-    if written != Some(settings) || !missing.is_empty() {
+    if written != Some(settings) || !missing.is_empty() || !mtu::is_set(handle, index, mtu).await? {
         configure(handle, settings).await?;
     }
     for (range, source, mtu) in missing {

@@ -11,6 +11,9 @@ use super::{PORT, TUNNEL_ADDRESSES};
 use crate::network::nodes::{NodeEntry, Nodes};
 use crate::network::vxlan;
 
+/// Shorter than the 30 s after which many NAT routers forget an idle UDP flow.
+const KEEPALIVE_SECONDS: u16 = 25;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peer {
     /// `NODE`, or `CLUSTER/NODE` in another cluster.
@@ -23,6 +26,13 @@ pub(crate) struct Peer {
     /// The node's own address in those ranges.
     pub(super) address: Ipv4Addr,
     pub(super) is_ready: bool,
+}
+
+impl Peer {
+    /// In seconds. NAT may lie between clusters, and the probes visit many peers too rarely to keep its mappings.
+    pub(super) fn keepalive(&self) -> Option<u16> {
+        TUNNEL_ADDRESSES.contains(&self.address).then_some(KEEPALIVE_SECONDS)
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -221,6 +231,7 @@ mod tests {
         let record = json!({"nodes": {"n0": {"address": "244.0.0.9", "acknowledged": key(1)}}, "peers": peers});
         let plan = plan(&[json!({KEYS_ANNOTATION: format!("{},{}", key(1), key(2))})], Some(record));
         assert_eq!(text(&plan.remote_ranges), "244.0.0.0/6, 10.1.0.0/24");
+        assert_eq!(plan.peers[0].keepalive(), Some(25));
         assert_eq!(text(&plan.routed_sources), "244.0.0.1/32, 10.1.0.0/24");
         assert_eq!(text(&plan.conflicts), "10.96.3.0/24, 10.244.0.0/16, 192.0.2.0/24");
         assert_eq!((plan.published_keys.len(), plan.distributed_keys.len()), (2, 1));

@@ -46,7 +46,9 @@ impl Default for Scratch {
 struct Identity {
     secret: x25519::StaticSecret,
     public: x25519::PublicKey,
-    limiter: Arc<RateLimiter>,
+    limiter: RateLimiter,
+    /// For the links, which verify each handshake again and must not count it twice.
+    unlimited: Arc<RateLimiter>,
 }
 
 struct Link {
@@ -95,7 +97,8 @@ impl Sessions {
         let identity = kept.unwrap_or_else(|| {
             let secret = x25519::StaticSecret::from(key.0);
             let public = x25519::PublicKey::from(&secret);
-            Identity { secret, public, limiter: Arc::new(RateLimiter::new(&public, HANDSHAKES_PER_SECOND)) }
+            let limiter = RateLimiter::new(&public, HANDSHAKES_PER_SECOND);
+            Identity { secret, public, limiter, unlimited: Arc::new(RateLimiter::new(&public, u64::MAX)) }
         });
         for (at, peer) in peers.iter().enumerate() {
             let (roamed, mut links) = match known.remove(&peer.name) {
@@ -105,7 +108,7 @@ impl Sessions {
             links.retain(|link| peer.keys.contains(&link.key));
             for key in &peer.keys {
                 if !links.iter().any(|link| link.key == *key && link.retired.is_none()) {
-                    links.push(self.new_link(&identity, *key));
+                    links.push(self.new_link(&identity, *key, peer.keepalive()));
                 }
             }
             self.by_range.extend(peer.ranges.iter().map(|range| (range.network(), (range.broadcast(), at))));
@@ -117,11 +120,11 @@ impl Sessions {
         self.identity = Some(identity);
     }
 
-    fn new_link(&mut self, identity: &Identity, key: PublicKey) -> Link {
+    fn new_link(&mut self, identity: &Identity, key: PublicKey, keepalive: Option<u16>) -> Link {
         self.next_index = self.next_index.wrapping_add(1);
         let index = u32::try_from(self.next_index & u64::from(u32::MAX >> INDEX_SHIFT)).unwrap_or_default();
-        let limiter = Some(Arc::clone(&identity.limiter));
-        let tunnel = Tunn::new(identity.secret.clone(), key.0.into(), None, None, index, limiter);
+        let limiter = Some(Arc::clone(&identity.unlimited));
+        let tunnel = Tunn::new(identity.secret.clone(), key.0.into(), None, keepalive, index, limiter);
         Link { index, key, tunnel, retired: None }
     }
 
@@ -182,9 +185,6 @@ impl Sessions {
             }
             TunnResult::WriteToNetwork(answer) => {
                 outgoing.push(answer);
-                if answer[0] == COOKIE_REPLY {
-                    return None;
-                }
                 None
             }
             TunnResult::Done if datagram[0] != COOKIE_REPLY => None,

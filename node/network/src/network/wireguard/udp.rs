@@ -4,6 +4,7 @@ use std::io::{IoSlice, IoSliceMut, Result};
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
+use nix::libc;
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg, sendmsg, setsockopt, sockopt,
 };
@@ -12,6 +13,18 @@ use nix::sys::socket::{
 const MAX_SEGMENTS: usize = 64;
 const MAX_RUN_BYTES: usize = 65_507;
 const SOCKET_BUFFER: usize = 4 << 20;
+
+/// `IP_MTU_DISCOVER`, which nix does not define.
+#[derive(Clone, Copy)]
+struct MtuDiscovery;
+
+nix::setsockopt_impl!(
+    MtuDiscovery,
+    libc::IPPROTO_IP,
+    libc::IP_MTU_DISCOVER,
+    libc::c_int,
+    sockopt::SetStruct<'_, libc::c_int>
+);
 
 /// Datagrams for one address, back to back.
 #[derive(Debug, Default)]
@@ -51,6 +64,8 @@ pub(super) struct Socket(UdpSocket);
 impl Socket {
     pub(super) fn bind(port: u16) -> Result<Self> {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
+        // Routers may fragment, as with the kernel's WireGuard: a narrow path without ICMP would lose large packets.
+        setsockopt(&socket, MtuDiscovery, &libc::IP_PMTUDISC_DONT)?;
         let tuned = [
             setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BUFFER),
             setsockopt(&socket, sockopt::SndBufForce, &SOCKET_BUFFER),

@@ -1,0 +1,162 @@
+//! One round of probes of another node, and whether it counts as a failure.
+//!
+//! The peer's kernel answers every probe, so neither its agent's release nor its load matters. A healthy peer gets two: a
+//! connection to its own address, and a packet that takes the pods' route or tunnel and expires where the peer would forward
+//! it. Silence alone proves little, since ICMP may be filtered or rate-limited. So further probes must confirm it, and an
+//! answer from any of the peer's pods refutes it.
+
+use std::net::IpAddr;
+
+use futures::future::{join_all, join5};
+use ipnet::IpNet;
+use quorate_env::Clock;
+use serde::{Deserialize, Serialize};
+
+use super::liveness::answers;
+use super::{ipv6, probe, vxlan};
+
+/// Failed rounds in a row after which a peer is avoided.
+const FAILURES_TO_AVOID: u32 = 3;
+/// Pods of a peer that are probed after a failed round.
+const PODS_MAX: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Peer {
+    pub(super) address: IpAddr,
+    pub(super) path: Option<PodPath>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PodPath {
+    /// This node's address in its pod range.
+    source: IpAddr,
+    range: IpNet,
+    pods: Vec<IpAddr>,
+}
+
+impl PodPath {
+    /// `None` if none of the peer's `endpoints` is in its pod range.
+    pub(super) fn new(source: IpAddr, range: IpNet, endpoints: impl Iterator<Item = IpAddr>) -> Option<Self> {
+        let pods: Vec<IpAddr> = endpoints.filter(|address| range.contains(address)).take(PODS_MAX).collect();
+
+        (!pods.is_empty()).then_some(Self { source, range, pods })
+    }
+
+    /// The peer's own address in its pod range.
+    fn gateway(&self) -> IpAddr {
+        match self.range {
+            IpNet::V4(range) => vxlan::node_address(range).into(),
+            IpNet::V6(range) => ipv6::node_address(range).into(),
+        }
+    }
+}
+
+/// Which probes were answered; `None` for those that were not sent.
+#[derive(Clone, Copy, Debug)]
+struct Answers {
+    node: bool,
+    forwarding: Option<bool>,
+    gateway: Option<bool>,
+    /// An ICMP error between the nodes' own addresses.
+    icmp: Option<bool>,
+    pod: Option<bool>,
+}
+
+/// What the rounds so far have shown of a peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Health {
+    has_answered: bool,
+    has_forwarded: bool,
+    /// The last probe of forwarding got no answer.
+    is_path_silent: bool,
+    failures: u32,
+}
+
+impl Health {
+    /// A peer that has worked and has failed, as one that its witnesses report.
+    pub(super) const FAILED: Self =
+        Self { has_answered: true, has_forwarded: true, is_path_silent: true, failures: FAILURES_TO_AVOID };
+
+    pub(super) fn is_avoided(self) -> bool {
+        self.failures >= FAILURES_TO_AVOID
+    }
+
+    /// All probes run at once, so that a round fits into its period.
+    pub(super) async fn probe(self, peer: &Peer, clock: &Clock) -> Self {
+        let path = peer.path.as_ref();
+        let silent_path = path.filter(|_| self.is_path_silent);
+
+        let forwarding = async { probe::is_answered(path?.source, path?.range.broadcast(), Some(1), clock).await.ok() };
+        let gateway = async { Some(probe::reaches(silent_path?.source, silent_path?.gateway(), clock).await) };
+        let icmp = async { Some(probe::passes_icmp(silent_path.map(|_| peer.address)?, clock).await) };
+        let pod = async {
+            let path = path.filter(|_| self.failures > 0)?;
+            let probes: Vec<_> = path.pods.iter().map(|pod| probe::reaches(path.source, *pod, clock)).collect();
+            Some(join_all(probes).await.contains(&true))
+        };
+
+        let (node, forwarding, gateway, icmp, pod) =
+            join5(answers(peer.address, clock), forwarding, gateway, icmp, pod).await;
+        self.after(Answers { node, forwarding, gateway, icmp, pod })
+    }
+
+    fn after(self, answers: Answers) -> Self {
+        let is_path_silent = answers.forwarding == Some(false);
+        let passes_icmp = answers.icmp == Some(true);
+        let lacks_gateway = answers.gateway != Some(true);
+        // A path that has never answered may lead through a firewall, so it takes both signs.
+        let is_confirmed = if self.has_forwarded { passes_icmp || lacks_gateway } else { passes_icmp && lacks_gateway };
+
+        let is_down = self.has_answered && !answers.node;
+        let has_failed = (is_down || (is_path_silent && is_confirmed)) && answers.pod != Some(true);
+
+        Self {
+            has_answered: self.has_answered || answers.node,
+            // A failure of ARP looks like an answer to the probe of forwarding.
+            has_forwarded: self.has_forwarded || (answers.node && answers.forwarding == Some(true)),
+            is_path_silent,
+            failures: if has_failed { self.failures.saturating_add(1).min(FAILURES_TO_AVOID) } else { 0 },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answered(by: &str) -> Answers {
+        let has = |probe| Some(by.contains(probe));
+        Answers {
+            node: by.contains("node"),
+            forwarding: has("forwarding"),
+            gateway: has("gateway"),
+            icmp: has("icmp"),
+            pod: has("pod"),
+        }
+    }
+
+    #[test]
+    fn a_peer_is_avoided_only_when_silence_is_confirmed() {
+        let healthy = answered("node forwarding");
+
+        // Whether it is avoided if it has worked before, and if it never has.
+        for (case, by, expected) in [
+            ("machine off", "", [true, false]),
+            ("tunnel blocked", "node icmp", [true, true]),
+            ("tunnel and ICMP blocked", "node", [true, false]),
+            ("forwarding off", "node gateway icmp", [true, false]),
+            ("ICMP filtered, pods isolated", "node gateway", [false, false]),
+            ("ICMP rate-limited", "node gateway icmp pod", [false, false]),
+            ("agent's backlog full", "forwarding pod", [false, false]),
+            ("release without a gateway address, pods isolated", "node forwarding icmp", [false, false]),
+        ] {
+            let second = [Health::default().after(healthy), Health::default()]
+                .map(|start| start.after(answered(by)).after(answered(by)));
+            let third = second.map(|health| health.after(answered(by)));
+
+            assert_eq!(second.map(Health::is_avoided), [false; 2], "{case}");
+            assert_eq!(third.map(Health::is_avoided), expected, "{case}");
+            assert_eq!(third.map(|health| health.after(healthy).is_avoided()), [false; 2], "{case}");
+        }
+    }
+}
