@@ -90,6 +90,8 @@ impl AgentConfig {
             },
             pod_mtu: self.network.pod_mtu,
             tunnel_mtu: self.network.pod_mtu,
+            localhost_node_ports: self.network.localhost_node_ports,
+            detect_address: self.network.detect_address,
             ..base
         }
     }

@@ -1,6 +1,7 @@
 //! The Node object and its Lease: made at the start, kept up to date while the agent runs.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,12 +18,14 @@ use quorate_env::{Backoff, Env, Scope, blocking};
 use quorate_reflector::client::typed;
 
 use crate::agent_config::fleet::FleetSettings;
+use crate::agent_config::network::NetworkSettings;
 use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::devices::Devices;
 use crate::events::{Level, Recorder, node_reference};
 use crate::huge_pages;
 use crate::machine::{self, Capacity, Levels, NodeResources, Pressure};
+use crate::network::{self, Faults};
 use crate::outage::lease_delay;
 use crate::own_node::OwnNode;
 use crate::runtime::cni_config;
@@ -31,6 +34,7 @@ use crate::seats;
 use crate::volumes::persistent::node_object;
 
 mod extended;
+mod external_addresses;
 mod lease;
 mod runtime_features;
 mod status_patch;
@@ -81,6 +85,8 @@ pub struct Registration {
     /// Only a new Node gets them.
     taints: Vec<Taint>,
     provider_id: Option<String>,
+    external_addresses: Vec<IpAddr>,
+    network_faults: Faults,
     /// Parts of the agent that say why the node cannot run pods yet.
     network_ready: tokio::sync::watch::Receiver<bool>,
     /// What the log has told of last.
@@ -127,6 +133,8 @@ impl Registration {
             devices: None,
             taints: Vec::new(),
             provider_id: None,
+            external_addresses: Vec::new(),
+            network_faults: Faults::default(),
             rare_report_period: env.random.jitter(RARE_REPORT_PERIOD, 1.0),
             config,
             env,
@@ -156,6 +164,10 @@ impl Registration {
         let devices = devices.map(|(name, count)| (name.clone(), count.to_string()));
         let unreserved = pages.chain(devices).map(|(name, amount)| (name, Quantity(amount))).collect();
         Self { allocatable: resources.allocatable(), unreserved, taints, provider_id, ..self }
+    }
+
+    pub(crate) fn with_network(self, settings: &NetworkSettings, network_faults: Faults) -> Self {
+        Self { external_addresses: settings.external_addresses.clone(), network_faults, ..self }
     }
 
     pub(crate) fn with_devices(self, devices: Arc<Devices>) -> Self {
@@ -233,6 +245,9 @@ impl Registration {
                 }
                 let annotations = &wanted.metadata.annotations;
                 let mut patch = serde_json::json!({"metadata": {"labels": labels, "annotations": annotations}});
+                Box::pin(external_addresses::withdraw(&api, &known, &self.external_addresses)).await?;
+                patch["metadata"]["annotations"][external_addresses::ANNOTATION] =
+                    external_addresses::annotation(&self.external_addresses).into();
                 if let Some(id) = self.missing_provider_id(&known) {
                     patch["spec"] = serde_json::json!({"providerID": id});
                 }
@@ -286,6 +301,8 @@ impl Registration {
         let mut annotations = BTreeMap::from([(ANNOTATION_LABELS.to_owned(), told.join(","))]);
         annotations
             .extend(self.is_in_fleet.then(|| (node_object::VOLUMES_DIRECTORY.to_owned(), "/simulated".to_owned())));
+        let external = external_addresses::annotation(&self.external_addresses);
+        annotations.extend(external.map(|list| (external_addresses::ANNOTATION.to_owned(), list)));
         let cidr = self.config.network.pod_cidr.map(|cidr| cidr.to_string());
         Node {
             metadata: ObjectMeta {
@@ -315,7 +332,8 @@ impl Registration {
 
     async fn report_loop(&self, known: Option<NodeStatus>) {
         let mut network_ready = self.network_ready.clone();
-        if known.as_ref().is_some_and(is_ready) {
+        // After a reboot or a stop of its pods the node has no routes, whatever the API still shows.
+        if known.as_ref().is_some_and(is_ready) && (self.runtime.is_simulated() || !network::is_absent().await) {
             // Services would lose the endpoints of pods that run on as if nothing had happened.
             let started = network_ready.wait_for(|ready| *ready);
             if self.env.clock.timeout(READY_CREDIT, started).await.is_err() {
@@ -329,6 +347,7 @@ impl Registration {
         let mut changes = self.watched.clone().filter(|_| self.is_in_fleet);
         let mut shutdown = self.is_shutting_down.clone();
         let mut pressure = self.evicting.clone();
+        let mut faults = self.network_faults.subscribe();
         let mut listings = self.devices.as_ref().map(|devices| devices.listings());
         self.events.record(node_reference(&self.config.name), Level::Normal, "Starting", "Starting kubelet.".into());
         loop {
@@ -355,6 +374,7 @@ impl Registration {
                 () = self.env.clock.sleep(STATUS_PERIOD), if has_failed => {}
                 Some(()) = async { changes.as_mut()?.changed().await.ok() } => self.env.clock.sleep(CHANGES_SETTLE).await,
                 () = ready_changes => {}
+                Ok(()) = faults.changed() => {}
                 Some(()) = async { pressure.as_mut()?.changed().await.ok() } => {}
                 Some(()) = async { shutdown.as_mut()?.changed().await.ok() } => {}
                 Some(()) = async { listings.as_mut()?.changed().await.ok() } => self.env.clock.sleep(DEVICES_SETTLE).await,
@@ -441,6 +461,7 @@ impl Registration {
             .iter()
             .map(|ip| NodeAddress { type_: "InternalIP".into(), address: ip.to_string() })
             .collect();
+        addresses.extend(self.external_addresses.iter().map(external_addresses::entry));
         // kube-apiserver would resolve and dial the name of a node that does not exist.
         if !self.is_in_fleet {
             addresses.push(NodeAddress { type_: "Hostname".into(), address: self.config.name.clone() });
@@ -566,6 +587,7 @@ impl Registration {
             },
             Err(error) => Some(error.to_string()),
         };
+        let not_ready = not_ready.or_else(|| self.network_faults.first());
         let not_ready = not_ready.or(self.never_ready.map(str::to_owned)).or_else(|| {
             (!*self.network_ready.borrow())
                 .then(|| "container runtime network not ready: the agent's network is starting".to_owned())

@@ -91,6 +91,9 @@ async fn start(
     let data_dir = default_paths::data_dir(flags.common.data_dir.as_deref())?;
     let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &data_dir, without: &flags.without };
     let mut config = node_agent::config(&flags.agent, &place, &membership)?;
+    if flags.agent.node_address.is_none() {
+        config.network.detect_address = Some(default_paths::routed_address);
+    }
     config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
     let keeps_pods = node_agent::keeps_pods(&flags.agent);
     upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);

@@ -122,7 +122,7 @@ pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
 /// Refuses flags of the pod network that the node does not use.
 fn check_without(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     let has_own_network = !is_without(without, Part::PodNetwork);
-    flags.network.check_without(has_own_network)?;
+    flags.network.check_without(has_own_network, !is_without(without, Part::Proxy))?;
     match flags::first_given(flags.fleet.of_cni()) {
         Some(flag) if has_own_network => bail!("{flag} is for another CNI plugin; add --without pod-network"),
         Some(flag) if flags.containerd_address.is_some() => {

@@ -80,9 +80,11 @@ pub(super) async fn start(
     let seen = (runtime.clone(), health.clone(), resources.capacity.clone());
     let shared = Arc::new(Shared::new(settings.drain_delay));
     shared.taken.lock().allowed_unsafe_sysctls.clone_from(&settings.pods.allowed_unsafe_sysctls);
+    let faults = network::Faults::default();
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
             .with_settings(&settings.fleet, &resources)
+            .with_network(&settings.network, faults.clone())
             .with_devices(devices.clone())
             .with_pressure(shared.pressure.subscribe())
             .watching(own_node.clone())
@@ -116,7 +118,7 @@ pub(super) async fn start(
     let connect = async {
         api.wait_for(&api.registered).await;
         if let (Some(host), Runtime::Cri(cri)) = (&runner.host, runtime) {
-            let network = network_config(&settings, runtime, &health, env).await?;
+            let network = network::Settings { faults, ..network_config(&settings, runtime, &health, env).await? };
             prepare_machine(host, cri, &resources, &runner, scopes).await?;
             start_network(network, machine_in, cri, &runner, scopes).await?;
         } else {
@@ -204,7 +206,7 @@ async fn start_network(
 ) -> Result<(), AgentError> {
     let PodRunner { config, env, client, .. } = runner;
     Footprint::of(config, &network).save(&config.root_dir).await;
-    if network.without.pod_network && !network.without.policy {
+    if !network.without.policy {
         network.sandboxes = running_sandboxes(runtime, env).await.into_iter().map(Into::into).collect();
     }
 

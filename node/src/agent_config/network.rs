@@ -1,8 +1,17 @@
 //! The settings of the node's own pod network.
 
+use std::net::IpAddr;
+
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct NetworkSettings {
-    /// Of pod interfaces, and of the network below VXLAN. The default is that of the node's interface.
+    /// Of pod interfaces, and of the network below the tunnels. The default is that of the node's interface.
     pub pod_mtu: Option<u32>,
+    /// The Node's `ExternalIP` addresses.
+    pub external_addresses: Vec<IpAddr>,
+    /// TCP node ports also answer on 127.0.0.1.
+    pub localhost_node_ports: bool,
+    /// Finds the machine's address. If the node's is gone and this returns another, the agent exits with an error and
+    /// leaves its pods running, to be started again with the new address.
+    pub detect_address: Option<fn() -> Option<IpAddr>>,
 }

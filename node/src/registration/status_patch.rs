@@ -1,6 +1,6 @@
 //! Writes a Node's status by a strategic patch, which keeps what others have added.
 //!
-//! Such a patch merges addresses by their type, so it cannot carry the two `InternalIP`s of a dual-stack node. Those
+//! Such a patch merges addresses by their type, so it cannot carry the two of one type that a dual-stack node has. Those
 //! are written by a second patch, and only if they differ.
 
 use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeStatus};
@@ -9,12 +9,14 @@ use serde_json::json;
 
 /// Controllers answer a new status with writes of their own, so the second patch often meets a conflict.
 const ADDRESS_ATTEMPTS: u32 = 5;
+const IP_TYPES: [&str; 2] = ["InternalIP", "ExternalIP"];
 
 /// Returns the Node as it is stored.
 pub(crate) async fn write(api: &Api<Node>, name: &str, status: &NodeStatus) -> kube::Result<Node> {
     let (params, wanted) = (PatchParams::default(), status.addresses.as_deref().unwrap_or_default());
     let mut patch = json!({ "status": status });
-    if let Some(fields) = patch["status"].as_object_mut().filter(|_| internal(wanted).len() > 1) {
+    let has_pair = IP_TYPES.iter().any(|kind| of_type(wanted, kind).len() > 1);
+    if let Some(fields) = patch["status"].as_object_mut().filter(|_| has_pair) {
         fields.remove("addresses");
     }
     let mut node = api.patch_status(name, &params, &Patch::Strategic(patch)).await?;
@@ -33,14 +35,15 @@ pub(crate) async fn write(api: &Api<Node>, name: &str, status: &NodeStatus) -> k
     }
 }
 
-fn internal(addresses: &[NodeAddress]) -> Vec<&str> {
-    addresses.iter().filter(|it| it.type_ == "InternalIP").map(|it| it.address.as_str()).collect()
+fn of_type<'a>(addresses: &'a [NodeAddress], kind: &str) -> Vec<&'a str> {
+    addresses.iter().filter(|it| it.type_ == kind).map(|it| it.address.as_str()).collect()
 }
 
-/// The whole list, if the node has gained, changed or lost an IPv6 address. Addresses of other types stay.
+/// The whole list, if the addresses of a node that has or had IPv6 differ. Addresses of other types stay.
 fn corrected<'a>(stored: &'a [NodeAddress], wanted: &'a [NodeAddress]) -> Option<Vec<&'a NodeAddress>> {
-    let (old, new) = (internal(stored), internal(wanted));
-    let differs = old != new && old.iter().chain(&new).any(|address| address.contains(':'));
+    let mut own_types = IP_TYPES.iter().filter(|kind| !of_type(wanted, kind).is_empty());
+    let has_ipv6 = stored.iter().chain(wanted).any(|it| it.address.contains(':'));
+    let differs = has_ipv6 && own_types.any(|kind| of_type(stored, kind) != of_type(wanted, kind));
     let others = stored.iter().filter(|it| wanted.iter().all(|own| own.type_ != it.type_));
     differs.then(|| wanted.iter().chain(others).collect())
 }
