@@ -10,7 +10,8 @@
 //! Invariants: nothing is left behind (`lab::leftovers`, looked at by every run of the scenarios); what a killed run has left
 //! names its process, so that [`lab::clean`] can tell it from the runs that go on.
 //!
-//! Tasks: one thread that waits for signals, and one for a [`router::Router`]. Bounds: every wait has a deadline, named where it is.
+//! Tasks: one thread that waits for signals, one for a [`router::Router`], one for each piped log and one for each set of frozen
+//! threads. Bounds: every wait has a deadline, named where it is.
 #![expect(clippy::disallowed_methods, reason = "it lives in real time, as what it runs does")]
 
 pub mod authority;
@@ -20,6 +21,8 @@ pub mod disk;
 pub mod interrupt;
 pub mod lab;
 mod node_paths;
+#[doc(hidden)]
+pub mod partial;
 pub mod port;
 pub mod process;
 pub mod programs;

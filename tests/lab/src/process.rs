@@ -1,8 +1,10 @@
 //! A process of the cluster: its log, its signals, its end.
 
 use std::fs::File;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -10,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::await_until::await_uninterrupted;
+use crate::partial::log_pipe::LogPipe;
 
 /// How long a process may take to end after SIGTERM.
 const STOP_DEADLINE: Duration = Duration::from_secs(100);
@@ -20,6 +23,7 @@ pub struct Process {
     pub name: String,
     pub log: PathBuf,
     child: Child,
+    pub(crate) pipe: Option<Arc<LogPipe>>,
     /// Ended by [`Process::kill`], which is no fault of its own.
     killed: bool,
     /// A second SIGTERM would end it at once.
@@ -28,14 +32,32 @@ pub struct Process {
 
 impl Process {
     /// Starts `command` with its output in `directory/NAME.log` (appended to, so that restarts keep their history).
-    pub fn spawn(name: &str, directory: &Path, mut command: Command) -> Result<Self> {
+    pub fn spawn(name: &str, directory: &Path, command: Command) -> Result<Self> {
+        Self::start(name, directory, command, false)
+    }
+
+    /// As [`Process::spawn`], but the output passes through a pipe that a fault can stall.
+    #[doc(hidden)]
+    pub fn spawn_piped(name: &str, directory: &Path, command: Command) -> Result<Self> {
+        Self::start(name, directory, command, true)
+    }
+
+    fn start(name: &str, directory: &Path, mut command: Command, is_piped: bool) -> Result<Self> {
         let log = directory.join(format!("{name}.log"));
-        let output =
+        let mut output =
             File::options().create(true).append(true).open(&log).with_context(|| format!("{}", log.display()))?;
+
+        let mut pipe = None;
+        if is_piped {
+            let (opened, writer) = LogPipe::open(output)?;
+            pipe = Some(opened);
+            output = OwnedFd::from(writer).into();
+        }
+
         let errors = output.try_clone()?;
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
         let child = command.spawn().with_context(|| format!("start {name}: {command:?}"))?;
-        Ok(Self { name: name.to_owned(), log, child, killed: false, asked: false })
+        Ok(Self { name: name.to_owned(), log, child, pipe, killed: false, asked: false })
     }
 
     pub fn id(&self) -> u32 {
@@ -49,7 +71,13 @@ impl Process {
 
     /// `Some` once the process has ended.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
-        Ok(self.child.try_wait()?)
+        let status = self.child.try_wait()?;
+        // Callers go on to read the log's last lines.
+        if let Some(pipe) = &self.pipe {
+            pipe.drain();
+        }
+
+        Ok(status)
     }
 
     pub fn was_killed(&self) -> bool {
@@ -76,7 +104,7 @@ impl Process {
         }
         self.ask_to_end()?;
         let what = format!("{} to end after SIGTERM", self.name);
-        await_uninterrupted(&what, STOP_DEADLINE, || Ok(self.child.try_wait()?))
+        await_uninterrupted(&what, STOP_DEADLINE, || self.ended())
     }
 
     /// SIGKILL, then reap.
