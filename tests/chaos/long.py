@@ -22,6 +22,10 @@ def machine_faults():
     scenario(HERE / "machine-faults.yaml", 0)
 
 
+def partial_faults() -> None:
+    scenario(HERE / "partial-faults.yaml", 0)
+
+
 def pod_faults():
     scenario(HERE / "pod-faults.yaml", 0)
 
@@ -73,6 +77,7 @@ def clean_removes_a_killed_run():
 build_images()
 run_tests(
     machine_faults,
+    partial_faults,
     pod_faults,
     hub_faults,
     application_faults,

@@ -19,7 +19,7 @@ use crate::existing::{self, Leftovers};
 use crate::fault::pods;
 use crate::report::{self, Report};
 use crate::run::{self, Outcome, Own};
-use crate::spec::step::{Step, faults};
+use crate::spec::step::{Action, Step, faults};
 use crate::spec::target::Target;
 use crate::spec::topology::{Role, Topology};
 use crate::spec::{self, Scenario};
@@ -240,6 +240,11 @@ fn check_machine(scenario: &Scenario, topology: &Topology, runs_containers: bool
     }
     if !testbed::exposed(scenario, topology, testbed::needs_disk).is_empty() {
         needed.extend([("mkfs.ext4", "e2fsprogs"), ("fsfreeze", "util-linux")]);
+    }
+    for fault in faults(&scenario.faults) {
+        if let Action::Partial(partial) = fault.action {
+            needed.extend(partial.programs());
+        }
     }
     for (name, package) in needed {
         ensure!(on_path(Path::new(name)).is_some(), "{name} is not on the PATH; install the package {package}");

@@ -7,6 +7,7 @@ pub(crate) mod drain;
 pub(crate) mod isolate;
 pub(crate) mod leadership;
 mod network;
+mod partial;
 mod pod_network;
 pub(crate) mod pods;
 mod process;
@@ -124,6 +125,7 @@ fn inject(world: &World<'_>, fault: &Fault) {
         Action::Upgrade => process::upgrade(&injection),
         Action::Partition | Action::Cut | Action::Delay { .. } | Action::Loss(_) => network::impair(&injection),
         Action::SlowDisk(by) => disk::slow(&injection, by),
+        Action::Partial(partial) => partial::impair(&injection, partial),
         Action::FullDisk => disk::fill(&injection),
         Action::ClockJump { seconds } => clock::jump(&injection, seconds),
         Action::MoveLeader => leadership::transfer(&injection),

@@ -13,6 +13,7 @@ use quorate_lab::await_until::await_until;
 use quorate_lab::clock::ProcessClock;
 use quorate_lab::disk::{self, Disk};
 use quorate_lab::lab::{self, Lab};
+use quorate_lab::partial::PartialFault;
 use quorate_lab::process::run;
 use quorate_lab::router::Router;
 use quorate_reflector::client::{Request, text};
@@ -59,7 +60,7 @@ pub(crate) fn exposed(scenario: &Scenario, topology: &Topology, is_kind: fn(Acti
 }
 
 pub(crate) fn needs_disk(action: Action) -> bool {
-    matches!(action, Action::SlowDisk(_) | Action::FullDisk)
+    matches!(action, Action::SlowDisk(_) | Action::FullDisk | Action::Partial(PartialFault::HangDisk))
 }
 
 pub(crate) fn needs_clock(action: Action) -> bool {
@@ -87,6 +88,9 @@ impl Testbed {
             let setting = directory.join(format!("{}.clock", spec.name));
             let clock = clocks.contains(&index).then(|| ProcessClock::new(&setting)).transpose()?;
             testbed.machines.push(Machine::new(index, &spec.name, address, disk, clock, &testbed.programs.binary));
+        }
+        for index in exposed(scenario, topology, |action| action == Action::Partial(PartialFault::StallLog)) {
+            testbed.machines[index].pipes_log = true;
         }
         for (from, one) in testbed.machines.iter().enumerate() {
             for (to, other) in testbed.machines.iter().enumerate() {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_api::quantity::Quantity;
+use quorate_lab::partial::PartialFault;
 
 use super::target::Target;
 use crate::yaml::{Checked, Entry, Fields, Node, Typed, percent};
@@ -16,7 +17,7 @@ const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The evidence of a clock jump is a timestamp in whole seconds.
 const MIN_JUMP_SECONDS: i64 = 5;
 /// Each kind of step with the keys that may stand beside it.
-const KINDS: [(&str, &[&str]); 21] = [
+const KINDS: [(&str, &[&str]); 29] = [
     ("kill", &["for"]),
     ("stop", &["for"]),
     ("pause", &["for"]),
@@ -34,6 +35,14 @@ const KINDS: [(&str, &[&str]); 21] = [
     ("crash", &["container"]),
     ("stress", &["container", "cpu", "memory", "for"]),
     ("failDns", &["for"]),
+    ("stallLog", &["for"]),
+    ("dropInbound", &["for"]),
+    ("dropOutbound", &["for"]),
+    ("dropLarge", &["for"]),
+    ("exhaustFiles", &["for"]),
+    ("blockRuntime", &["for"]),
+    ("hangApply", &["for"]),
+    ("hangDisk", &["for"]),
     ("wait", &[]),
     ("sequence", &[]),
     ("parallel", &[]),
@@ -93,6 +102,7 @@ pub(crate) enum Action {
     Crash,
     Stress { cpus: usize, bytes: i64 },
     FailDns,
+    Partial(PartialFault),
 }
 
 impl Action {
@@ -152,6 +162,10 @@ fn read_fault(entry: &Entry, fields: Fields<'_>) -> Checked<Fault> {
         Action::MoveLeader => {
             (matches!(target, Target::Follower(None) | Target::Member(Some(_))), "follower or member/NAME")
         }
+        Action::Partial(_) => (
+            matches!(target, Target::Leader(_) | Target::Follower(_) | Target::Member(_)),
+            "leader, follower, member or member/NAME",
+        ),
         Action::Drain => (matches!(target, Target::Zone(_) | Target::Node(Some(_))), "zone/NAME or node/NAME"),
         Action::Isolate => (matches!(target, Target::Pods(_)), "pods/SELECTOR"),
         _ => (target.selector().is_none(), "a member, node, zone or cluster"),
@@ -210,7 +224,7 @@ fn read_action(verb: &str, fields: Fields<'_>) -> Checked<Action> {
             let cpu = if bytes == 0 { Some(fields.need("cpu", "2, or `memory: 256Mi`")?) } else { fields.get("cpu") };
             Action::Stress { cpus: cpu.map_or(Ok(0), |node| node.number(1..=MAX_BUSY_PROCESSES))?, bytes }
         }
-        _ => Action::Isolate,
+        _ => PartialFault::named(verb).map_or(Action::Isolate, Action::Partial),
     })
 }
 

@@ -24,7 +24,16 @@ fn assert_refused(text: &str, mode: Mode, beginning: &str) {
 #[test]
 fn the_ready_scenarios_are_valid() {
     let folder = std::path::absolute("../../examples/chaos").unwrap();
-    for name in ["leader-loss", "zone-loss", "node-loss", "split-brain", "cluster-loss", "rolling-upgrade", "redis"] {
+    for name in [
+        "leader-loss",
+        "zone-loss",
+        "node-loss",
+        "split-brain",
+        "cluster-loss",
+        "rolling-upgrade",
+        "redis",
+        "half-broken-leader",
+    ] {
         let text = read_text(&folder.join(format!("{name}.yaml"))).unwrap();
         assert_eq!(checked(&text, Mode::Own { has_upgrade_binary: true }).unwrap().name, name);
     }
@@ -55,6 +64,10 @@ fn a_bad_fault_is_refused_with_its_line_and_the_next_step() {
         ("{clockJump: leader, by: 1s, for: 1s}", "3: a jump this small cannot be confirmed"),
         ("upgrade: all", "3: upgrade needs the new binary"),
         ("moveLeader: node", "3: moveLeader cannot target node; use follower or member/NAME"),
+        ("{hangApply: node, for: 1s}", "3: hangApply cannot target node; use leader, follower, member or member/NAME"),
+        ("{dropInbound: zone/a, for: 1s}", "3: dropInbound cannot target zone/a"),
+        ("{dropLarge: leader, to: follower, for: 1s}", "3: unknown key \"to\" in dropLarge"),
+        ("stallLog: leader", "3: stallLog needs `for`"),
         ("parallel: []", "3: the list is empty"),
     ] {
         assert_refused(&format!("topology: {{}}\nfaults:\n- {fault}\n"), OWN, beginning);
@@ -105,6 +118,9 @@ fn a_fault_that_can_destroy_a_quorum_must_be_allowed() {
         ("{zones: [a, b]}", "{partition: zone/a, for: 1s}", false),
         ("{zones: [a, b], members: 4}", "{partition: zone/a, for: 1s}", true),
         ("{members: 1}", "{pause: leader, for: 1s}", true),
+        ("{}", "{hangApply: leader, for: 1s}", false),
+        ("{members: 1}", "{blockRuntime: leader, for: 1s}", true),
+        ("{}", "parallel: [{dropInbound: leader, for: 1s}, {kill: follower, for: 1s}]", true),
         ("{}", "{fullDisk: all, for: 1s}", true),
         ("{}", "{slowDisk: all, by: 50ms, for: 1s}", false),
         ("{}", "sequence: [{kill: leader, for: 1s}, {kill: follower, for: 1s}]", false),

@@ -13,7 +13,10 @@ use quorate_env::Clock;
 use quorate_lab::clock::ProcessClock;
 use quorate_lab::disk::Disk;
 use quorate_lab::lab::Lab;
+use quorate_lab::partial::{Injected, PartialFault, Target};
 use quorate_lab::process::{Process, run_words};
+
+use super::{API_PORT, PEER_PORT};
 
 pub(crate) struct Machine {
     pub(crate) name: String,
@@ -23,6 +26,8 @@ pub(crate) struct Machine {
     /// Only machines that a fault needs them for have a disk and a clock of their own.
     pub(crate) disk: Option<Disk>,
     pub(crate) clock: Option<ProcessClock>,
+    /// Whether its output passes through a pipe that a fault can stall.
+    pub(super) pipes_log: bool,
     pub(crate) binary: Mutex<PathBuf>,
     /// The Nodes of a node machine: its own, or those that it simulates.
     pub(crate) nodes: Mutex<Vec<String>>,
@@ -57,6 +62,7 @@ impl Machine {
             namespace: Lab::namespace(index),
             disk,
             clock,
+            pipes_log: false,
             binary: Mutex::new(binary.to_owned()),
             nodes: Mutex::new(vec![name.to_owned()]),
             process: Mutex::new(None),
@@ -75,7 +81,8 @@ impl Machine {
         command.process_group(0);
         without_proxy(&mut command);
         let now = Clock::real().wall();
-        *self.process.lock() = Some((Process::spawn(&self.name, logs, command)?, now));
+        let spawn = if self.pipes_log { Process::spawn_piped } else { Process::spawn };
+        *self.process.lock() = Some((spawn(&self.name, logs, command)?, now));
         Ok(())
     }
 
@@ -99,6 +106,15 @@ impl Machine {
     pub(super) fn crash(&self) -> Option<String> {
         let status = self.process.lock().as_mut()?.0.ended().ok()??;
         Some(format!("{} exited by itself ({status}):\n{}", self.name, self.log_tail()))
+    }
+
+    pub(crate) fn impair(&self, fault: PartialFault) -> Result<Injected> {
+        let mut launched = self.process.lock();
+        let (process, _) = launched.as_mut().with_context(|| format!("{} is down already", self.name))?;
+        ensure!(process.is_running(), "{} is not running", self.name);
+
+        let ports = &[API_PORT, PEER_PORT];
+        fault.inject(Target { process, namespace: &self.namespace, ports, disk: self.disk.as_ref() })
     }
 
     /// SIGKILL for `quorate` alone.

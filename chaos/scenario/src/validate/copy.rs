@@ -23,7 +23,9 @@ pub(crate) fn check(scenario: &Scenario) -> Checked<()> {
         let is_possible = match fault.action {
             action if fault.target.selector().is_some() => action == Action::Stop,
             Action::Drain => matches!(fault.target, Target::Zone(_)),
-            Action::Kill | Action::Stop | Action::Pause | Action::Upgrade | Action::MoveLeader => true,
+            Action::Kill | Action::Stop | Action::Pause | Action::Upgrade | Action::MoveLeader | Action::Partial(_) => {
+                true
+            }
             action => action.is_network(),
         };
         if !is_possible {

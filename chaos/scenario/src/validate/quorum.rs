@@ -71,7 +71,7 @@ impl Group<'_> {
         };
         let targets = members_in(fault.target.candidates(self.topology).unwrap_or_default());
         match fault.action {
-            Action::Kill | Action::Stop | Action::Pause | Action::FullDisk => targets,
+            Action::Kill | Action::Stop | Action::Pause | Action::FullDisk | Action::Partial(_) => targets,
             Action::SlowDisk(by) if by >= SEVERE_DELAY => targets,
             Action::Upgrade => targets.iter().flatten().map(|member| BTreeSet::from([*member])).collect(),
             Action::Delay { by, jitter } if by + jitter < SEVERE_DELAY => Vec::new(),
