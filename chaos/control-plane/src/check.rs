@@ -9,6 +9,7 @@ mod devices;
 mod disruption;
 mod instances;
 mod limits;
+mod liveness;
 mod moves;
 mod nodes;
 mod owners;
@@ -73,6 +74,8 @@ pub enum Check {
     Reclaim,
     /// No device is allocated to two claims at once.
     Devices,
+    /// While one member has a partial fault and nothing else is wrong, writes through the others resume within a bound.
+    Liveness,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +111,7 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 14] = [
     (Check::Owners, owners::collected_too_early),
 ];
 
-const OF_THE_WHOLE: [(Check, OfHistory); 14] = [
+const OF_THE_WHOLE: [(Check, OfHistory); 15] = [
     (Check::Owners, final_orphans),
     (Check::Owners, owners::wrongly_deleted),
     (Check::Ordinal, instances::ordinals),
@@ -121,6 +124,7 @@ const OF_THE_WHOLE: [(Check, OfHistory); 14] = [
     (Check::LiveNodes, nodes::wrongly_marked),
     (Check::Restore, restore::unconfirmed_changes),
     (Check::Stages, stages::early_starts),
+    (Check::Liveness, liveness::stalled_writes),
     (Check::Converged, converged::pending),
     (Check::Failure, |history| history.failures.clone()),
 ];

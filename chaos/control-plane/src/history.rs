@@ -42,6 +42,7 @@ pub struct History {
     /// By container id.
     pub(crate) containers: BTreeMap<String, Container>,
     pub(crate) faults: Vec<Fault>,
+    pub(crate) write_probes: Vec<WriteProbe>,
     /// By node: the samples at which its agent was stopped, or cut off from most members of its cluster.
     pub(crate) outages: BTreeMap<String, Vec<Time>>,
     /// What users of [`crate::Workload::Claims`] have asked to delete.
@@ -50,6 +51,17 @@ pub struct History {
     /// Processes that failed by themselves, and steps of the workload that were refused.
     pub(crate) failures: Vec<String>,
     pub(crate) ended: Time,
+}
+
+/// The writes through one member while another had a partial fault.
+#[derive(Debug)]
+pub(crate) struct WriteProbe {
+    /// That fault's number.
+    pub(crate) fault: usize,
+    pub(crate) member: String,
+    pub(crate) from: Time,
+    pub(crate) until: Time,
+    pub(crate) acknowledged: Vec<Time>,
 }
 
 #[derive(Debug, Hash)]

@@ -1,6 +1,7 @@
 //! Injects the planned faults, undoes each, and records what shows that it took effect.
 
 mod hub;
+mod partial;
 mod stall;
 
 use std::collections::BTreeSet;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_env::Random;
-use quorate_raft_store::{Revision, SimulatedDisk};
+use quorate_raft_store::{PartialFault, Revision, SimulatedDisk};
 
 use crate::history::{DEPLOYMENTS, Fault, JOBS, LEASES, NODES, PODS, REPLICA_SETS};
 use crate::member::{Member, USUAL_SYNC};
@@ -59,7 +60,11 @@ impl<'a> Nemesis<'a> {
     /// Two of three faults of a member hit the leader.
     fn aim(plan: &Plan, world: &'a World, planned: &'a Planned) -> Self {
         let random = plan.random(&format!("fault {}", planned.number));
-        let cluster = if random.below(2) == 0 { &world.clusters[0] } else { pick(&random, &world.clusters) };
+        let cluster = if planned.kind.is_partial() || random.below(2) == 0 {
+            &world.clusters[0]
+        } else {
+            pick(&random, &world.clusters)
+        };
         let any = pick(&random, &cluster.members);
         let member = cluster.leader().filter(|_| random.below(3) > 0).unwrap_or(any);
         let node = *pick(&random, &world.nodes().collect::<Vec<_>>());
@@ -104,6 +109,12 @@ impl<'a> Nemesis<'a> {
             FaultKind::Drain | FaultKind::DrainOntoUnready => self.report(self.drain().await),
             FaultKind::RestoreHub | FaultKind::RestoreHubUnconfirmed => self.report(self.restore_hub().await),
             FaultKind::RestartAgent | FaultKind::PauseAgent => self.stop_agent().await,
+            FaultKind::DropInbound => self.impair(PartialFault::Inbound).await,
+            FaultKind::DropOutbound => self.impair(PartialFault::Outbound).await,
+            FaultKind::DropLarge => self.impair(PartialFault::LargeMessages).await,
+            FaultKind::BlockRuntime => self.impair(PartialFault::BlockedRuntime).await,
+            FaultKind::HangApply => self.impair(PartialFault::HungApply).await,
+            FaultKind::LateAnswers => self.hold_answers().await,
             FaultKind::CrashContainer => self.node.crash_container(&self.random),
         }
     }

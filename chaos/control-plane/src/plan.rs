@@ -41,6 +41,26 @@ const DRAINS: [Option<FaultKind>; 9] = {
     use FaultKind::{Drain, DrainOntoUnready};
     [Some(DrainOntoUnready), Some(Drain), None, Some(Drain), Some(Drain), None, None, Some(DrainOntoUnready), None]
 };
+const PARTIAL: [Option<FaultKind>; 11] = {
+    use FaultKind::{BlockRuntime, DropInbound, DropLarge, DropOutbound, HangApply, LateAnswers};
+    [
+        None,
+        Some(DropOutbound),
+        Some(DropInbound),
+        Some(LateAnswers),
+        None,
+        Some(DropLarge),
+        Some(HangApply),
+        None,
+        Some(BlockRuntime),
+        None,
+        None,
+    ]
+};
+/// Longer than the bound of the liveness check.
+const PARTIAL_HOLD: Duration = Duration::from_secs(7);
+/// This long after a fault, its members count as sound again.
+pub(crate) const SETTLE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -135,6 +155,18 @@ pub enum FaultKind {
     RestoreHub,
     /// The same without the confirmation.
     RestoreHubUnconfirmed,
+    /// The other members' connections to a member are dropped. Its own work.
+    DropInbound,
+    /// A member's connections to the others are dropped. Theirs work.
+    DropOutbound,
+    /// A member's links carry heartbeats, but no work.
+    DropLarge,
+    /// The tasks of a member's store are blocked, except those of Raft.
+    BlockRuntime,
+    /// A member applies no committed entry.
+    HangApply,
+    /// The answers to a member's requests are held back across an election.
+    LateAnswers,
 }
 
 #[derive(Clone, Debug)]
@@ -190,8 +222,13 @@ impl FaultKind {
     ];
 
     pub fn all() -> impl Iterator<Item = Self> {
-        let assigned: BTreeSet<Self> = STALLS.into_iter().chain(RESTORES).chain(DRAINS).flatten().collect();
+        let assigned: BTreeSet<Self> =
+            STALLS.into_iter().chain(RESTORES).chain(DRAINS).chain(PARTIAL).flatten().collect();
         Self::ALL.into_iter().chain([Self::ClockStep]).chain(assigned)
+    }
+
+    pub(crate) fn is_partial(self) -> bool {
+        PARTIAL.contains(&Some(self))
     }
 
     pub(crate) fn is_stall(self) -> bool {
@@ -248,7 +285,8 @@ impl Plan {
             let kind = *pick(&random, &drawn);
             Planned { number, kind, at: up_to(&random, ACTIVE * 3 / 4), lasts: kind.duration(&random) }
         };
-        let faults = (0..count.max(assigned.len() + DRAWN_MIN)).map(planned).collect();
+        let mut faults: Vec<Planned> = (0..count.max(assigned.len() + DRAWN_MIN)).map(planned).collect();
+        faults.extend(partial_fault(seed, &faults));
         Self { seed, workloads, watch_delay: Duration::from_millis(*pick(&random, &[0, 5, 40])), faults }
     }
 
@@ -286,6 +324,26 @@ fn assigned(seed: u64, workloads: &BTreeSet<Workload>) -> Vec<FaultKind> {
         of_hub(&DRAINS),
     ];
     kinds.into_iter().flatten().collect()
+}
+
+/// With an even seed it follows the other faults, so that liveness can be checked. Otherwise it overlaps with them.
+fn partial_fault(seed: u64, others: &[Planned]) -> Option<Planned> {
+    let kind = PARTIAL[usize::try_from(seed % PARTIAL.len() as u64).ok()?]?;
+    let number = others.len();
+
+    if seed.is_multiple_of(2) {
+        // A restart takes a moment beyond the planned end of its fault.
+        let at = others.iter().map(|fault| fault.at + fault.lasts).max()? + SETTLE + Duration::from_secs(1);
+        return Some(Planned { number, kind, at, lasts: PARTIAL_HOLD });
+    }
+
+    let random = stream(seed, "partial");
+    Some(Planned {
+        number,
+        kind,
+        at: up_to(&random, ACTIVE * 3 / 4),
+        lasts: PARTIAL_HOLD + up_to(&random, DURATION_SPREAD),
+    })
 }
 
 /// Each part draws from a stream of its own, so that leaving one fault out changes as little as possible.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_federation::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
-use super::{claims, devices, moves, nodes, reclaims, restore, stages};
+use super::{claims, devices, liveness, moves, nodes, reclaims, restore, stages};
 use crate::history::{Cluster, DEVICE_CLAIMS, History, JOBS, LEASES, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
 use crate::object::{condition, name, namespace, node_name, owners, phase, resource_version};
 
@@ -42,7 +42,7 @@ const CASES: [(&str, Count); 15] = [
     ("PlacementDeleted", |it| it.changes_of(PLACEMENTS).filter_map(|change| change.deleted()).count()),
 ];
 
-const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 10] = [
+const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 11] = [
     ("ClaimLeftBehind", claims::left_behind),
     ("ClaimDeleted", claims::deleted_by_users),
     ("ClaimAfterBackup", claims::newer_than_backup),
@@ -53,6 +53,7 @@ const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 10] = [
     ("RestoreWaiting", |it| usize::from(restore::is_waiting(it))),
     ("RestoreConfirmed", restore::confirmed),
     ("StagePassed", stages::passed),
+    ("LivenessChecked", |it| liveness::undisturbed_probes(it).count()),
 ];
 
 fn swaps(cluster: &Cluster, ended: fn(&Outcome) -> bool) -> usize {
