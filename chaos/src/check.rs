@@ -59,7 +59,7 @@ pub enum Promise {
     LeaseLate,
     /// All members hold the same in the end.
     SameState,
-    /// Once faults end, every member serves again soon.
+    /// Once faults end, every member serves again soon. During a partial fault of one member, the others do.
     Recovery,
 }
 

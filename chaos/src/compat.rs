@@ -2,8 +2,23 @@
 #![expect(deprecated, reason = "these items name each other")]
 
 use clap::Subcommand;
+use tokio::runtime::Handle;
 
+use crate::Report;
+use crate::real::cluster::Places;
 use crate::real::command::{CalmFlags, FailoverFlags, RealCommand, RunFlags, clean, log_to_stderr};
+use crate::real::failover::{self, RowFlags, System, Table, Times};
+use crate::real::run::{self, Plan};
+
+/// Runs `plan` without partial faults. Must be called before any thread is started.
+pub fn run_total_faults(plan: &Plan, keep: bool) -> anyhow::Result<Report> {
+    run::run_rounds(plan, &[], keep)
+}
+
+/// Measures every row but those of partial faults.
+pub fn measure(places: &Places, systems: &[System], times: Times, seed: u64, handle: &Handle) -> anyhow::Result<Table> {
+    failover::measure_rows(places, systems, times, &RowFlags::default(), seed, handle)
+}
 
 #[deprecated(note = "lacks `clean --kubeconfig`; run `quorate-chaos`")]
 #[derive(Debug, Subcommand)]

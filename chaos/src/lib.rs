@@ -17,6 +17,7 @@ pub mod client;
 mod compat;
 pub mod entropy;
 pub mod history;
+mod liveness;
 pub mod real;
 pub mod recorder;
 pub mod simulation;

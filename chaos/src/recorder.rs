@@ -1,5 +1,7 @@
 //! Where everything that is seen of a run is written down, by one clock.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +23,11 @@ struct Inner {
     began: Instant,
     last: Mutex<Time>,
     history: Mutex<History>,
+    hits: Mutex<Hits>,
 }
+
+/// How many faults of each name took effect.
+pub(crate) type Hits = BTreeMap<String, usize>;
 
 /// A watcher's place in the history.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +36,13 @@ pub struct WatchId(usize);
 impl Recorder {
     /// Time runs from now on. `history` holds what is known beforehand: members, revision, demands.
     pub fn new(clock: Clock, history: History) -> Self {
-        Self(Arc::new(Inner { began: clock.now(), clock, last: Mutex::default(), history: Mutex::new(history) }))
+        Self(Arc::new(Inner {
+            began: clock.now(),
+            clock,
+            last: Mutex::default(),
+            history: Mutex::new(history),
+            hits: Mutex::default(),
+        }))
     }
 
     pub fn clock(&self) -> &Clock {
@@ -53,7 +65,19 @@ impl Recorder {
     }
 
     pub fn fault(&self, fault: Fault) {
+        self.named_fault(fault.kind, fault);
+    }
+
+    /// Records a fault that is counted under a more specific name than its kind.
+    pub(crate) fn named_fault(&self, name: impl Display, fault: Fault) {
+        if fault.evidence.is_some() {
+            *self.0.hits.lock().entry(name.to_string()).or_default() += 1;
+        }
         self.0.history.lock().faults.push(fault);
+    }
+
+    pub(crate) fn hits(&self) -> Hits {
+        self.0.hits.lock().clone()
     }
 
     pub fn ending(&self, ending: Ending) {

@@ -8,7 +8,9 @@ pub mod command;
 pub mod control_plane;
 mod door;
 mod host;
+mod late_answers;
 mod nemesis;
+mod partial;
 mod plan;
 mod swap;
 
@@ -22,10 +24,12 @@ use quorate_env::{Clock, Random, Scope};
 use crate::check::{self, Promise, Report};
 use crate::client::Client;
 use crate::history::{Demands, FaultKind, History};
-use crate::recorder::Recorder;
+use crate::recorder::{Hits, Recorder};
 use crate::workload::{self, Workload};
 use batch::Subject;
 use host::Group;
+use partial::PartialNemesis;
+use plan::Extra;
 pub use plan::Plan;
 
 /// The kinds of faults that plans have.
@@ -65,7 +69,9 @@ const SECONDS_OF_EXTRA_WORK: u32 = 10;
 const SEED_LIMIT: Duration = Duration::from_secs(30);
 
 fn subject() -> Subject {
-    let fault_kinds = FAULTS.iter().map(ToString::to_string).collect();
+    let partial = partial::FAULTS.map(|(fault, _)| fault.to_string());
+    let fault_kinds =
+        FAULTS.iter().map(ToString::to_string).chain(partial).chain([late_answers::NAME.to_owned()]).collect();
     Subject { command: &["seed"], limit: SEED_LIMIT, fault_kinds, fault_count: |seed| Plan::of(seed).faults.len() }
 }
 
@@ -80,11 +86,15 @@ pub struct Run {
 
 /// Run a plan from its seed.
 pub fn run(plan: &Plan) -> std::io::Result<Run> {
+    run_counting_faults(plan).map(|(run, _hits)| run)
+}
+
+fn run_counting_faults(plan: &Plan) -> std::io::Result<(Run, Hits)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     Ok(runtime.block_on(simulate(plan)))
 }
 
-async fn simulate(plan: &Plan) -> Run {
+async fn simulate(plan: &Plan) -> (Run, Hits) {
     let start = Timestamp::from_second(BEGINNING).unwrap_or_default();
     let clock = Clock::simulated(start);
     // Each part draws from a stream of its own, so that leaving one fault out changes as little as possible.
@@ -116,7 +126,7 @@ async fn simulate(plan: &Plan) -> Run {
     }
     let mut hasher = DefaultHasher::new();
     (format!("{history:?}"), group.network.trace()).hash(&mut hasher);
-    Run { history, report, trace: hasher.finish() }
+    (Run { history, report, trace: hasher.finish() }, recorder.hits())
 }
 
 /// Clients and watchers work while the nemesis does; then all is healed, and must be well. Returns what went wrong beside.
@@ -126,6 +136,10 @@ async fn under_faults(
     recorder: &Recorder,
     random: &impl Fn(&str) -> Random,
 ) -> Vec<String> {
+    if plan.extra() == Some(Extra::LateAnswers) {
+        late_answers::run(plan, group, recorder, &random("late answers")).await;
+    }
+
     let members = group.members();
     let scope = Scope::root("clients");
     let workload = Workload { members: members.clone(), mix: plan.mix, keys: plan.keys, pause: plan.pause };
@@ -144,10 +158,7 @@ async fn under_faults(
         let watcher = workload::watcher(number, &workload, recorder, random(&format!("watcher {number}")));
         watching.spawn_until_cancelled(&format!("watcher-{number}"), watcher.run());
     }
-    let mut troubles = nemesis::run(plan, group, recorder).await;
-    if plan.swaps_disk() && troubles.is_empty() {
-        troubles.extend(swap::run(group, recorder, &random("swap")).await.err());
-    }
+    let mut troubles = inject_faults(plan, group, recorder, random).await;
     let clock = recorder.clock();
     workload::prove_recovery(&members, plan.clients, recorder, RECOVERY).await;
     clock.sleep(plan.round_trip() * TRIPS_OF_WORK).await;
@@ -162,6 +173,31 @@ async fn under_faults(
     workload::look_at_the_end(&members, plan.clients, recorder, RECOVERY).await;
     watching.close(LAST_ANSWERS).await;
     troubles
+}
+
+/// Returns the failures that the history does not show.
+async fn inject_faults(
+    plan: &Plan,
+    group: &Arc<Group>,
+    recorder: &Recorder,
+    random: &impl Fn(&str) -> Random,
+) -> Vec<String> {
+    let partial = PartialNemesis { plan, group, recorder, random: random("partial") };
+    let overlapping = async {
+        if plan.extra() == Some(Extra::PartialFaults) {
+            partial.overlap().await;
+        }
+    };
+    let (mut failures, ()) = tokio::join!(nemesis::run(plan, group, recorder), overlapping);
+    group.network.heal();
+
+    match plan.extra().filter(|_| failures.is_empty()) {
+        Some(Extra::SwappedDisk) => failures.extend(swap::run(group, recorder, &random("swap")).await.err()),
+        Some(Extra::Liveness) => failures.extend(partial.check_liveness().await.err()),
+        Some(Extra::LateAnswers | Extra::PartialFaults) | None => {}
+    }
+
+    failures
 }
 
 async fn await_enough_work(recorder: &Recorder) {

@@ -18,10 +18,10 @@ struct Said {
     text: String,
 }
 
-fn run(seed: u64, bug: Option<Bug>) -> Said {
+fn run(seed: u64, bug: Option<&str>) -> Said {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-chaos"));
     command.args(["seed", &seed.to_string()]);
-    command.args(bug.into_iter().flat_map(|bug| ["--bug".to_owned(), format!("{bug:?}")]));
+    command.args(bug.into_iter().flat_map(|bug| ["--bug", bug]));
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     let fired = text.lines().find_map(|line| line.strip_prefix("fired: ")).map_or(0, |fired| fired.parse().unwrap());
@@ -43,33 +43,45 @@ fn promises(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-fn caught(bug: Bug) -> Result<(), String> {
+fn caught(bug: &str, shows_it: impl Fn(&Said) -> bool) -> Result<(), String> {
     let mut fired = 0;
     for seed in 0..SEEDS {
         let with = run(seed, Some(bug));
         fired += with.fired;
-        if with.fired > 0 && promises(bug).iter().any(|promise| with.broken.contains(*promise)) {
+        if with.fired > 0 && shows_it(&with) {
             let without = run(seed, None);
             return if without.broken.is_empty() && without.text.contains("violations: 0") {
                 Ok(())
             } else {
-                Err(format!("{bug:?}: seed {seed} fails without it, too:\n{}", without.text))
+                Err(format!("{bug}: seed {seed} fails without it, too:\n{}", without.text))
             };
         }
     }
-    Err(format!("{bug:?} was not caught in {SEEDS} seeds, in which it happened {fired} times"))
+    Err(format!("{bug} was not caught in {SEEDS} seeds, in which it happened {fired} times"))
 }
 
 #[test]
 fn every_bug_on_purpose_is_caught() {
-    let missed: Vec<String> = Bug::ALL.into_iter().filter_map(|bug| caught(bug).err()).collect();
+    let check =
+        |bug: Bug| caught(&format!("{bug:?}"), |run| promises(bug).iter().any(|promise| run.broken.contains(*promise)));
+    let missed: Vec<String> = Bug::ALL.into_iter().filter_map(|bug| check(bug).err()).collect();
     if !missed.is_empty() {
         panic!("{}", missed.join("\n\n"));
     }
 }
 
+#[test]
+fn a_stalled_leader_that_stays_fails_the_liveness_check() {
+    caught("StalledLeaderStays", |run| run.text.contains("\nrecovery: liveness: ")).unwrap();
+}
+
+#[test]
+fn late_answers_expose_a_read_that_is_confirmed_early() {
+    caught("EarlyConfirmation", |run| run.broken.contains("linearizable")).unwrap();
+}
+
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 11] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 12] = [
     ("force-delete", Workload::StatefulSet, Check::Ordinal),
     ("unbounded-ledger", Workload::Packing, Check::Capacity),
     ("unready-pods", Workload::Rollout, Check::Converged),
@@ -81,6 +93,7 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 11] = [
     ("move-empties-before-ready", Workload::Moves, Check::Moves),
     ("stage-starts-early", Workload::Stages, Check::Stages),
     ("stall-counts-against-nodes", Workload::Registers, Check::LiveNodes),
+    ("StalledLeaderStays", Workload::Registers, Check::Liveness),
 ];
 /// Those of them that lack the bug's workload are not run.
 const CONTROL_PLANE_SEEDS: u64 = 100;

@@ -9,17 +9,21 @@ use anyhow::{Context, Result, ensure};
 use quorate_lab::authority::Authority;
 use quorate_lab::await_until::await_until;
 use quorate_lab::lab::Lab;
+use quorate_lab::partial::{Injected, PartialFault, Target};
 use quorate_lab::process::Process;
 use quorate_lab::programs;
 use tokio::runtime::Handle;
 
 use super::clock::ProcessClock;
 use super::contact::{Contact, Contacts, Leader};
-use super::reach::CLIENT_URL;
+use super::disk::Disk;
+use super::reach::{CLIENT_URL, provoke_log_line};
 
 pub(super) const PEER_PORT: u16 = 2380;
 /// From a start to the first answer that needs a leader, on a busy machine.
 pub const SERVE_DEADLINE: Duration = Duration::from_secs(60);
+/// Warnings, and malformed requests: a stalled log only matters to a member that logs.
+const QUORATE_LOG_LEVEL: &str = "warn,quorate_raft_store_server::listener=debug";
 
 /// Which program is run, with which timers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +98,7 @@ impl Cluster {
         for (index, home) in homes.into_iter().enumerate() {
             let name = format!("m{index}");
             let command = command(program, places, index, &home)?;
-            let process = Process::spawn(&name, &cluster.directory, with_state(&command, "new"))?;
+            let process = Process::spawn_piped(&name, &cluster.directory, with_state(&command, "new"))?;
             cluster.contacts.0.push(Contact::new(&name, &Lab::namespace(index)));
             let (home, clock, peer_url) = (home.directory, home.clock, peer_url(places.addresses[index]));
             cluster.members.push(Member { name, home, process, clock, peer_url, command });
@@ -108,7 +112,7 @@ impl Cluster {
     /// Start a member again, on what is in its home now. With an empty one it awaits that the others add it.
     pub fn launch(&mut self, index: usize) -> Result<()> {
         let member = &mut self.members[index];
-        member.process = Process::spawn(&member.name, &self.directory, with_state(&member.command, "existing"))?;
+        member.process = Process::spawn_piped(&member.name, &self.directory, with_state(&member.command, "existing"))?;
         Ok(())
     }
 
@@ -136,6 +140,23 @@ impl Cluster {
     pub fn relaunch(&mut self, index: usize) -> Result<()> {
         self.launch(index)?;
         self.await_serving(index)
+    }
+
+    /// Injects a partial fault into a member. `disk` is that member's.
+    pub(crate) fn impair(&self, index: usize, fault: PartialFault, disk: Option<&Disk>) -> Result<Injected> {
+        let member = &self.members[index];
+        let namespace = &Lab::namespace(index);
+        let injected = fault.inject(Target { process: &member.process, namespace, ports: &[PEER_PORT], disk })?;
+
+        if fault == PartialFault::StallLog {
+            let peer = member.peer_url.trim_start_matches("https://").parse()?;
+            // One line more than its runtime has workers.
+            for _ in 0..=std::thread::available_parallelism()?.get() {
+                self.handle.block_on(provoke_log_line(namespace, peer))?;
+            }
+        }
+
+        Ok(injected)
     }
 
     /// Who leads by the word of a majority; waits for one.
@@ -176,10 +197,10 @@ fn command(program: &Program, places: &Places, index: usize, home: &Home) -> Res
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", Lab::namespace(index).display()));
     match program {
-        Program::Quorate => command.arg(programs::quorate_binary()?).arg("store"),
-        Program::Etcd { binary, .. } => command.arg(binary),
+        Program::Quorate => command.arg(programs::quorate_binary()?).args(["store", "--log-level", QUORATE_LOG_LEVEL]),
+        Program::Etcd { binary, .. } => command.arg(binary).args(["--log-level", "warn"]),
     };
-    command.args(["--name", &format!("m{index}"), "--log-level", "warn"]);
+    command.args(["--name", &format!("m{index}")]);
     command.arg("--data-dir").arg(home.directory.join("data"));
     command.args(["--listen-client-urls", CLIENT_URL, "--advertise-client-urls", CLIENT_URL]);
     command.args(["--listen-peer-urls", &url(index), "--initial-advertise-peer-urls", &url(index)]);

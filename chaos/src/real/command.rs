@@ -64,6 +64,8 @@ pub struct FailoverFlags {
     #[arg(long, value_name = "N", default_value_t = 1)]
     etcd_every: usize,
     #[command(flatten)]
+    rows: failover::RowFlags,
+    #[command(flatten)]
     beside: Beside,
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -108,9 +110,11 @@ impl RealCommand {
         log_to_stderr();
         match self {
             Self::Run(flags) => disturb(&flags),
-            Self::Failover(FailoverFlags { times, kills, etcd_every, beside, seed }) => {
+            Self::Failover(FailoverFlags { times, kills, etcd_every, rows, beside, seed }) => {
                 let times = Times { each: times, kills: kills.unwrap_or(times), etcd_every };
-                measure(beside, |places, systems, handle| failover::measure(places, systems, times, seed, handle))
+                measure(beside, |places, systems, handle| {
+                    failover::measure_rows(places, systems, times, &rows, seed, handle)
+                })
             }
             Self::Calm(CalmFlags { minutes, stress, beside }) => {
                 let duration = Duration::from_secs_f64(minutes * 60.0);
@@ -126,13 +130,14 @@ pub(crate) fn log_to_stderr() {
 }
 
 fn disturb(flags: &RunFlags) -> anyhow::Result<usize> {
+    let (faults, partial) = run::select_faults(&flags.faults, flags.members)?;
     let plan = Plan {
         duration: Duration::from_secs_f64(flags.minutes * 60.0),
         seed: flags.seed,
         members: flags.members,
-        faults: run::faults_named(&flags.faults)?,
+        faults,
     };
-    let report = run::run(&plan, std::env::var_os("QUORATE_KEEP").is_some())?;
+    let report = run::run_rounds(&plan, &partial, std::env::var_os("QUORATE_KEEP").is_some())?;
     answer::say(&report)?;
     Ok(report.count)
 }

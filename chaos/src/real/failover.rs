@@ -1,4 +1,4 @@
-//! How long nobody can write when the leader dies, is cut off, stands still or hands over; of Quorate and of etcd, by turns.
+//! How long nobody can write when the leader dies, is cut off, stands still, hands over or half fails; of Quorate and of etcd, by turns.
 //!
 //! Through every member a client writes on and on, not waiting for answers. The unavailability of one blow is the longest
 //! time around it in which no write was acknowledged to anybody. The same without a blow tells how much of it is the
@@ -6,7 +6,9 @@
 
 mod blow;
 pub mod calm;
+mod partial;
 mod pulse;
+mod rows;
 mod table;
 
 use std::path::PathBuf;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorate_env::{Clock, Random, Scope};
 use quorate_lab::interrupt;
+use quorate_lab::partial::PartialFault;
 use quorate_lab::programs;
 use quorate_raft_store::etcd::proto::etcdserverpb as pb;
 use quorate_raft_store::etcd::proto::etcdserverpb::kv_client::KvClient;
@@ -23,8 +26,11 @@ use tokio::runtime::Handle;
 use super::cluster::{Cluster, Places, Program, folders};
 use super::contact::Leader;
 use super::network::cuts::Cuts;
+pub use crate::compat::measure;
 pub use blow::Blow;
 use pulse::{Pulse, Writers};
+use rows::LeaderFault;
+pub(crate) use rows::RowFlags;
 pub use table::{Row, Table};
 
 pub const MEMBERS: usize = 3;
@@ -84,7 +90,10 @@ pub struct Times {
 
 impl Times {
     fn of(self, blow: Blow, program: &Program) -> usize {
-        let times = if blow == Blow::Kill { self.kills } else { self.each };
+        self.scaled(if blow == Blow::Kill { self.kills } else { self.each }, program)
+    }
+
+    fn scaled(self, times: usize, program: &Program) -> usize {
         match program {
             Program::Quorate => times,
             Program::Etcd { .. } => times.div_ceil(self.etcd_every.max(1)),
@@ -92,12 +101,49 @@ impl Times {
     }
 }
 
+/// Measures the selected rows for every system to which their fault applies.
+pub(crate) fn measure_rows(
+    places: &Places,
+    systems: &[System],
+    times: Times,
+    rows: &RowFlags,
+    seed: u64,
+    handle: &Handle,
+) -> Result<Table> {
+    let mut table = measure_total_faults(places, systems, times, rows, seed, handle)?;
+
+    for fault in PartialFault::ALL.into_iter().filter(|fault| rows.includes(LeaderFault::Partial(*fault))) {
+        for system in systems.iter().filter(|system| system.program == Program::Quorate || !fault.needs_quorate()) {
+            let _span = tracing::info_span!("partial", system = system.name).entered();
+            for _ in 0..times.scaled(rows.partial_times.min(times.each), &system.program) {
+                interrupt::check()?;
+                let gap = partial::sample(fault, &system.program, places, handle);
+                let gap = gap.with_context(|| format!("{}, {fault}", system.name))?;
+                table.add_gap(system.name, LeaderFault::Partial(fault), gap);
+            }
+        }
+    }
+
+    Ok(table)
+}
+
 /// Blow after blow, so many `times` to every system. Standard error tells how far it is.
-pub fn measure(places: &Places, systems: &[System], times: Times, seed: u64, handle: &Handle) -> Result<Table> {
+fn measure_total_faults(
+    places: &Places,
+    systems: &[System],
+    times: Times,
+    rows: &RowFlags,
+    seed: u64,
+    handle: &Handle,
+) -> Result<Table> {
+    let count =
+        |fault, program: &Program| if rows.includes(LeaderFault::Total(fault)) { times.of(fault, program) } else { 0 };
+    let most = Blow::ALL.into_iter().map(|fault| count(fault, &Program::Quorate)).max().unwrap_or_default();
+
     let cuts = Cuts::install(&places.addresses)?;
     let mut table = Table::default();
     // A turn without a fault would only cost the start of its members.
-    for turn in 0..TURNS.min(times.each.max(times.kills)) {
+    for turn in 0..TURNS.min(most) {
         for system in systems {
             let random = Random::seeded(seed.wrapping_add(turn as u64));
             let directory = places.lab.dir.join(format!("{}-{turn}", system.name.replace([' ', '/'], "-")));
@@ -106,7 +152,7 @@ pub fn measure(places: &Places, systems: &[System], times: Times, seed: u64, han
             let cluster = Cluster::start(&system.program, places, &directory, homes, handle)?;
             table.add_writes(system.name, single_writes(&cluster)?);
             let mut bout = Bout::begin(cluster, &cuts, random);
-            let outcome = bout.blows(|blow| share(times.of(blow, &system.program), turn), &mut |blow, time| {
+            let outcome = bout.blows(|blow| share(count(blow, &system.program), turn), &mut |blow, time| {
                 table.add(system.name, blow, time);
             });
             // The writers end first: nobody is to be refused.

@@ -4,6 +4,7 @@
 mod disks;
 mod members;
 mod network;
+pub(super) mod partial;
 mod processes;
 
 use std::time::Duration;
@@ -140,7 +141,7 @@ impl Scene {
     }
 }
 
-fn shuffled(kinds: &[FaultKind], random: &Random) -> Vec<FaultKind> {
+fn shuffled<T: Copy>(kinds: &[T], random: &Random) -> Vec<T> {
     let mut rest = kinds.to_vec();
     let mut deck = Vec::new();
     while !rest.is_empty() {

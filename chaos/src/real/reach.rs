@@ -3,11 +3,12 @@
 
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use hyper_util::rt::TokioIo;
 use nix::sched::{CloneFlags, setns};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -29,6 +30,16 @@ async fn connect(namespace: &Path) -> io::Result<TcpStream> {
     let socket = socket_in(namespace.to_owned())?;
     socket.set_nodelay(true)?;
     socket.connect((Ipv4Addr::LOCALHOST, CLIENT_PORT).into()).await
+}
+
+/// Sends a malformed request to a member's client port, which Quorate logs, and to its `peer` port, which etcd logs.
+pub(super) async fn provoke_log_line(namespace: &Path, peer: SocketAddr) -> io::Result<()> {
+    for address in [(Ipv4Addr::LOCALHOST, CLIENT_PORT).into(), peer] {
+        let mut stream = socket_in(namespace.to_owned())?.connect(address).await?;
+        stream.write_all(b"this is neither HTTP nor TLS\r\n\r\n").await?;
+    }
+
+    Ok(())
 }
 
 /// A socket belongs to where it was made; the thread that goes there does not come back.

@@ -1,14 +1,14 @@
 //! One run: members, clients and watchers under a nemesis, then quiet, a last look at every member, and the judgement.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use quorate_env::{Clock, Random, Scope};
 use quorate_lab::interrupt;
 use quorate_lab::lab::Lab;
+use quorate_lab::partial::PartialFault;
 use tokio::runtime::{Handle, Runtime};
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
@@ -17,13 +17,15 @@ use super::clock::ProcessClock;
 use super::cluster::{Cluster, Home, Places, Program};
 use super::contact::Contacts;
 use super::disk::{self, Disk};
+use super::nemesis::partial::PartialNemesis;
 use super::nemesis::{self, NETWORK_FAULTS, PROCESS_FAULTS};
 use super::network::Network;
 use crate::Report;
 use crate::check::{Promise, check, told};
 use crate::client::{Client, Member, TransportError};
+pub use crate::compat::run_total_faults as run;
 use crate::history::{Demands, FaultKind, History, Received, Revision, Time};
-use crate::recorder::Recorder;
+use crate::recorder::{Hits, Recorder};
 use crate::workload::{self, Mix, Workload};
 
 /// Clients that stay with one member, and those that go to another when it fails them.
@@ -55,6 +57,10 @@ const LEASE_SLACK: Duration = Duration::from_secs(6);
 const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
 /// All that is recorded of a round is kept in memory, and judged at its end.
 const LONGEST_ROUND: Duration = Duration::from_mins(10);
+/// Partial faults get one part in this many of a round that has other faults too.
+const PARTIAL_SHARE: u32 = 5;
+/// With fewer members, those beside a faulty one are no majority.
+const PARTIAL_MIN_MEMBERS: usize = 3;
 
 /// What a run is to be.
 #[derive(Clone, Debug)]
@@ -79,9 +85,31 @@ pub fn faults_named(names: &[String]) -> Result<Vec<FaultKind>> {
     names.iter().map(find).collect()
 }
 
+/// The total and the partial faults of these names. Without a name, all that a cluster of `members` can have.
+pub(super) fn select_faults(names: &[String], members: usize) -> Result<(Vec<FaultKind>, Vec<PartialFault>)> {
+    let tolerates_one = members >= PARTIAL_MIN_MEMBERS;
+    if names.is_empty() {
+        return Ok((faults_named(names)?, PartialFault::ALL.into_iter().filter(|_| tolerates_one).collect()));
+    }
+
+    let mut total = Vec::new();
+    let mut partial = Vec::new();
+    for name in names {
+        if let Some(fault) = PartialFault::named(name) {
+            ensure!(tolerates_one, "--faults {name} needs --members {PARTIAL_MIN_MEMBERS} or more");
+            partial.push(fault);
+        } else {
+            let others = PartialFault::ALL.map(|fault| fault.to_string()).join(", ");
+            total.extend(faults_named(std::slice::from_ref(name)).map_err(|error| anyhow!("{error}, {others}"))?);
+        }
+    }
+
+    Ok((total, partial))
+}
+
 /// Round after round, each with members of its own, until one shows a broken promise: what it left is to be looked into.
 /// Must be called before any thread is started: see [`Lab::enter`].
-pub fn run(plan: &Plan, keep: bool) -> Result<Report> {
+pub(crate) fn run_rounds(plan: &Plan, partial: &[PartialFault], keep: bool) -> Result<Report> {
     disk::keep_mounts_private()?;
     let lab = Lab::enter(keep)?;
     interrupt::watch()?;
@@ -100,7 +128,7 @@ pub fn run(plan: &Plan, keep: bool) -> Result<Report> {
         std::fs::create_dir(&directory)?;
         let plan = Plan { duration: plan.duration / u32::try_from(rounds)?, seed: random.u64(), ..plan.clone() };
         tracing::info!("round {number} of {rounds}");
-        report = Stage::set(&plan, &places, &network, &directory, runtime.handle())?.play(&plan)?;
+        report = Stage::set(&plan, &places, &network, &directory, runtime.handle())?.play(&plan, partial)?;
         if report.count > 0 {
             places.lab.keep_files();
             break;
@@ -141,15 +169,13 @@ impl<'a> Stage<'a> {
         Ok(Self { scope, cluster, disks, network, random, directory: directory.to_owned() })
     }
 
-    fn play(mut self, plan: &Plan) -> Result<Report> {
+    fn play(mut self, plan: &Plan, partial: &[PartialFault]) -> Result<Report> {
         let handle = self.cluster.handle.clone();
         let members = members(&self.cluster.contacts);
         let recorder = self.recorder(plan)?;
         let clients = self.scope.child("clients");
         handle.block_on(async { self.let_loose(&members, &recorder, &clients) });
-        let noted = (&recorder, &self.random);
-        let stage = (&mut self.cluster, &self.disks[..]);
-        let disturbed = nemesis::strike(&plan.faults, plan.duration, stage, self.network, noted);
+        let disturbed = self.inject_faults(plan, partial, &members, &recorder);
         interrupt::check()?;
         // A member that does not come back is no failure of this program.
         let mut troubles: Vec<String> = disturbed.err().map(|error| format!("{error:#}")).into_iter().collect();
@@ -164,11 +190,26 @@ impl<'a> Stage<'a> {
         for trouble in troubles {
             report.add(Promise::Recovery, trouble);
         }
-        tell(&history, &plan.faults, &mut report);
+        tell(&history, &recorder.hits(), &plan.faults, &mut report);
         if report.count > 0 {
             write_down(&history, &self.directory.join("history"))?;
         }
         Ok(report)
+    }
+
+    fn inject_faults(
+        &mut self,
+        plan: &Plan,
+        partial: &[PartialFault],
+        members: &[Member],
+        recorder: &Recorder,
+    ) -> Result<()> {
+        let until = if plan.faults.is_empty() { plan.duration } else { plan.duration / PARTIAL_SHARE };
+        let mut alone = PartialNemesis { cluster: &mut self.cluster, disks: &self.disks, members, recorder };
+        alone.run(partial, until, &Random::seeded(plan.seed))?;
+
+        let stage = (&mut self.cluster, &self.disks[..]);
+        nemesis::strike(&plan.faults, plan.duration, stage, self.network, (recorder, &self.random))
     }
 
     fn recorder(&self, plan: &Plan) -> Result<Recorder> {
@@ -218,14 +259,14 @@ async fn last_look(members: &[Member], recorder: &Recorder) {
     workload::look_at_the_end(members, free, recorder, RECOVERY).await;
 }
 
-fn ended_badly(statuses: &[ExitStatus]) -> Option<String> {
+pub(super) fn ended_badly(statuses: &[ExitStatus]) -> Option<String> {
     // The nemesis is done: nobody was killed last.
     let bad = statuses.iter().any(|status| !status.success());
     bad.then(|| format!("members exited with {statuses:?}"))
 }
 
 /// What members say of panics: that of a task may end nobody, and break no promise.
-fn panics(logs: &Path) -> Result<Vec<String>> {
+pub(super) fn panics(logs: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(logs)? {
         let path = entry?.path();
@@ -265,17 +306,10 @@ fn write_down(history: &History, path: &Path) -> Result<()> {
 }
 
 /// How often each fault hit, on standard error; one that never did makes the run vacuous.
-fn tell(history: &History, wanted: &[FaultKind], report: &mut Report) {
-    let mut hits: BTreeMap<FaultKind, (usize, usize)> = wanted.iter().map(|kind| (*kind, (0, 0))).collect();
-    for fault in &history.faults {
-        let (hit, tried) = hits.entry(fault.kind).or_default();
-        *tried += 1;
-        *hit += usize::from(fault.evidence.is_some());
-    }
-    tracing::info!(operations = history.operations.len(), "hits of tries: {hits:?}");
-    for (kind, (hit, _)) in hits {
-        if hit == 0 {
-            report.add(Promise::Vacuous, format!("{kind} never hit"));
-        }
+fn tell(history: &History, hits: &Hits, wanted: &[FaultKind], report: &mut Report) {
+    tracing::info!(operations = history.operations.len(), faults = history.faults.len(), "hits: {hits:?}");
+
+    for kind in wanted.iter().filter(|kind| !hits.contains_key(&kind.to_string())) {
+        report.add(Promise::Vacuous, format!("{kind} never hit"));
     }
 }

@@ -1,6 +1,6 @@
 //! What the simulation can be asked for on a command line.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -8,6 +8,7 @@ use quorate_env::{Clock, answer};
 
 use super::Plan;
 use super::batch::{Batch, HIT, Subject};
+use super::control_plane::SimulatedTime;
 use crate::entropy;
 
 /// See the module.
@@ -35,7 +36,7 @@ pub struct Seed {
     /// Enable this seeded bug in the store
     #[cfg(feature = "seeded-bugs")]
     #[arg(long)]
-    bug: Option<quorate_raft_store::bugs::Bug>,
+    bug: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -72,29 +73,35 @@ pub fn seed_process() {
     }
 }
 
+#[cfg(feature = "seeded-bugs")]
+fn arm(bug: &str) -> anyhow::Result<()> {
+    match bug {
+        "StalledLeaderStays" | "EarlyConfirmation" => quorate_env::bugs::arm(bug),
+        _ => quorate_raft_store::bugs::arm(bug.parse().map_err(anyhow::Error::msg)?),
+    }
+
+    Ok(())
+}
+
 impl Seed {
     fn run(self) -> anyhow::Result<usize> {
         #[cfg(feature = "seeded-bugs")]
-        self.bug.into_iter().for_each(quorate_raft_store::bugs::arm);
+        self.bug.as_deref().map_or(Ok(()), arm)?;
         if self.log {
-            tracing_subscriber::fmt().with_writer(std::io::stderr).without_time().init();
+            tracing_subscriber::fmt().with_writer(std::io::stderr).with_timer(SimulatedTime::default()).init();
         }
         let plan = Plan::of(self.number).without(&self.without.into_iter().collect::<BTreeSet<_>>());
-        let run = super::run(&plan)?;
+        let (run, hit) = super::run_counting_faults(&plan)?;
         if self.history {
             answer::say(format_args!("{plan:#?}\n{:#?}", run.history))?;
         }
         let (operations, faults) = (run.history.operations.len(), run.history.faults.len());
         let (seed, trace) = (self.number, run.trace);
         answer::say(format_args!("seed {seed}: {operations} operations, {faults} faults, trace {trace:016x}"))?;
-        let mut hit: BTreeMap<String, usize> = BTreeMap::new();
-        for fault in run.history.faults.iter().filter(|fault| fault.evidence.is_some()) {
-            *hit.entry(fault.kind.to_string()).or_default() += 1;
-        }
         let hit: Vec<String> = hit.into_iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         answer::say(format_args!("{HIT}{}", hit.join(", ")))?;
         #[cfg(feature = "seeded-bugs")]
-        answer::say(format_args!("fired: {}", quorate_raft_store::bugs::fired()))?;
+        answer::say(format_args!("fired: {}", quorate_raft_store::bugs::fired() + quorate_env::bugs::fired()))?;
         answer::say(&run.report)?;
         Ok(run.report.count)
     }

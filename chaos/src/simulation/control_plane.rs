@@ -107,7 +107,7 @@ fn run_on_new_thread(plan: Plan) -> anyhow::Result<Run> {
 
 /// Simulated seconds since the first line of the log.
 #[derive(Default)]
-struct SimulatedTime(std::sync::OnceLock<Instant>);
+pub(super) struct SimulatedTime(std::sync::OnceLock<Instant>);
 
 impl FormatTime for SimulatedTime {
     fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {

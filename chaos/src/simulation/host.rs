@@ -188,6 +188,10 @@ impl Host {
         self.disk.lock().set_slow(most, self.random.clone());
     }
 
+    pub(super) fn set_stalled(&self, stalled: bool) {
+        self.disk.lock().set_stalled(stalled);
+    }
+
     pub(super) fn set_full(&self, full: bool) {
         self.disk.lock().set_full(full);
     }

@@ -29,9 +29,7 @@ pub(super) async fn run(plan: &Plan, group: &Arc<Group>, recorder: &Recorder) ->
         recorder.clock().sleep(planned.at).await;
         Nemesis { plan, group, recorder }.disturb(planned).await
     });
-    let troubles = join_all(faults).await.into_iter().filter_map(Result::err).collect();
-    group.network.heal();
-    troubles
+    join_all(faults).await.into_iter().filter_map(Result::err).collect()
 }
 
 struct Nemesis<'a> {

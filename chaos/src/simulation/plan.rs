@@ -87,7 +87,19 @@ pub enum Links {
 const KINDS: u64 = 16;
 /// Of so many seeds one has its members far apart.
 const DISTANT_EVERY: u64 = 4;
-const SWAP_EVERY: u64 = 5;
+
+/// What a seed has beside its planned faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extra {
+    /// Before them, a deposed leader gets answers that were held back.
+    LateAnswers,
+    /// Partial faults overlap with them.
+    PartialFaults,
+    /// After them, writes must go on during a partial fault.
+    Liveness,
+    /// After them, a member is started on an older copy of its disk, or on an empty one.
+    SwappedDisk,
+}
 
 fn draw(kind: u64, random: &Random) -> Disturbance {
     // The leader is worth more than its share.
@@ -130,9 +142,19 @@ impl Plan {
         Duration::from_millis(milliseconds)
     }
 
-    /// Whether a member is started on an older copy of its disk, or on an empty one, after the planned faults.
-    pub(super) fn swaps_disk(&self) -> bool {
-        self.seed % SWAP_EVERY == 1
+    /// The longest that one round of replication takes without faults.
+    pub(super) fn commit_time(&self) -> Duration {
+        self.round_trip() + 2 * self.network_delay + self.disk_delay
+    }
+
+    pub(super) fn extra(&self) -> Option<Extra> {
+        match self.seed % 5 {
+            0 => Some(Extra::PartialFaults),
+            1 => Some(Extra::SwappedDisk),
+            3 => Some(Extra::Liveness),
+            4 => Some(Extra::LateAnswers),
+            _ => None,
+        }
     }
 
     pub fn of(seed: u64) -> Self {

@@ -78,10 +78,14 @@ pub(super) struct Writers {
 
 impl Writers {
     pub(super) fn start(self, scope: &Scope) {
-        scope.spawn_until_cancelled("writer", self.write());
+        self.start_padded(scope, "");
     }
 
-    async fn write(self) {
+    pub(super) fn start_padded(self, scope: &Scope, padding: &str) {
+        scope.spawn_until_cancelled("writer", self.write(format!("value{padding}")));
+    }
+
+    async fn write(self, value: String) {
         let mut ticks = self.clock.interval(INTERVAL);
         let mut under_way = JoinSet::new();
         for number in 0_u64.. {
@@ -90,8 +94,9 @@ impl Writers {
             let (mut client, pulse, clock) =
                 (KvClient::new(self.contact.channel.clone()), self.pulse.clone(), self.clock.clone());
             let key = format!("{}-{}", self.contact.name, number % KEYS);
+            let value = value.clone();
             under_way.spawn(async move {
-                let request = pb::PutRequest { key: key.into(), value: "value".into(), ..pb::PutRequest::default() };
+                let request = pb::PutRequest { key: key.into(), value: value.into(), ..pb::PutRequest::default() };
                 if matches!(clock.timeout(PATIENCE, client.put(request)).await, Ok(Ok(_))) {
                     pulse.beat();
                 }

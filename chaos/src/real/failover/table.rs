@@ -5,12 +5,14 @@ use std::fmt;
 use std::time::Duration;
 
 use super::Blow;
+use super::partial::NEVER;
+use super::rows::LeaderFault;
 
 /// All times by blow and system, systems in the order in which they came.
 #[derive(Debug, Default)]
 pub struct Table {
     systems: Vec<&'static str>,
-    times: BTreeMap<(Blow, usize), Vec<Duration>>,
+    times: BTreeMap<(LeaderFault, usize), Vec<Duration>>,
     /// The times of single writes, by system.
     writes: BTreeMap<&'static str, Vec<Duration>>,
 }
@@ -36,20 +38,32 @@ impl Row {
 
 impl Table {
     pub fn add(&mut self, system: &'static str, blow: Blow, time: Duration) {
+        self.add_gap(system, LeaderFault::Total(blow), time);
+    }
+
+    pub(super) fn add_gap(&mut self, system: &'static str, fault: LeaderFault, time: Duration) {
         let place = self.systems.iter().position(|known| *known == system).unwrap_or_else(|| {
             self.systems.push(system);
             self.systems.len() - 1
         });
-        self.times.entry((blow, place)).or_default().push(time);
+        self.times.entry((fault, place)).or_default().push(time);
     }
 
     pub(super) fn add_writes(&mut self, system: &'static str, times: Vec<Duration>) {
         self.writes.entry(system).or_default().extend(times);
     }
 
+    /// Without those of partial faults.
     pub fn rows(&self) -> impl Iterator<Item = (Blow, &'static str, Row)> {
-        let row = |((blow, place), times): (&(Blow, usize), &Vec<Duration>)| {
-            Some((*blow, *self.systems.get(*place)?, Row::of(times)?))
+        self.all_rows().filter_map(|(fault, system, row)| match fault {
+            LeaderFault::Total(fault) => Some((fault, system, row)),
+            LeaderFault::Partial(_) => None,
+        })
+    }
+
+    fn all_rows(&self) -> impl Iterator<Item = (LeaderFault, &'static str, Row)> {
+        let row = |((fault, place), times): (&(LeaderFault, usize), &Vec<Duration>)| {
+            Some((*fault, *self.systems.get(*place)?, Row::of(times)?))
         };
         self.times.iter().filter_map(row)
     }
@@ -59,9 +73,10 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "| no write is acknowledged for | system | times | p50 | p95 | max |")?;
         writeln!(f, "|---|---|---|---|---|---|")?;
-        for (blow, system, Row { count, p50, p95, max }) in self.rows() {
-            let [p50, p95, max] = [p50, p95, max].map(|time| time.as_millis());
-            writeln!(f, "| {blow} | {system} | {count} | {p50} ms | {p95} ms | {max} ms |")?;
+        for (fault, system, Row { count, p50, p95, max }) in self.all_rows() {
+            let [p50, p95, max] = [p50, p95, max]
+                .map(|time| if time == NEVER { "never".to_owned() } else { format!("{} ms", time.as_millis()) });
+            writeln!(f, "| {fault} | {system} | {count} | {p50} | {p95} | {max} |")?;
         }
         for (system, row) in self.writes.iter().filter_map(|(system, times)| Some((system, Row::of(times)?))) {
             let [p50, p95, max] = [row.p50, row.p95, row.max].map(|time| time.as_secs_f64() * 1000.0);
@@ -74,6 +89,19 @@ impl fmt::Display for Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn writes_that_never_resume_are_a_result() {
+        let fault = LeaderFault::Partial(quorate_lab::partial::PartialFault::HangApply);
+        let mut table = Table::default();
+        table.add_gap("a", fault, NEVER);
+        table.add_gap("a", fault, Duration::from_secs(2));
+
+        assert_eq!(
+            table.to_string().lines().last(),
+            Some("| leader's apply hangs | a | 2 | 2000 ms | never | never |")
+        );
+    }
 
     #[test]
     fn a_table_shows_what_was_measured_only() {
