@@ -11,6 +11,7 @@ pub mod failover;
 pub mod nemesis;
 pub mod network;
 mod reach;
+mod robustness;
 pub mod run;
 
 use quorate_lab::clock;

@@ -5,16 +5,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_env::{Random, Scope, answer};
+use quorate_env::{Random, Scope};
 use quorate_lab::interrupt;
 use quorate_lab::lab::{self, Lab};
 use quorate_scenario::command::CleanFlags;
+use quorate_terminal::answer;
 use tokio::runtime::Handle;
 
 use super::cluster::Places;
 use super::failover::{self, System, Times, calm};
 use super::network::link::Link;
 use super::network::switch::{Switch, Weather};
+use super::robustness::RobustnessFlags;
 use super::run::{self, Plan};
 #[expect(deprecated, reason = "a released path")]
 pub use crate::compat::Command;
@@ -28,6 +30,8 @@ pub enum RealCommand {
     Failover(FailoverFlags),
     /// Count leader changes under CPU contention, with no injected faults. As root.
     Calm(CalmFlags),
+    /// Validate real members under faults with etcd's robustness traffic and model. As root, in a clone.
+    Robustness(RobustnessFlags),
     /// Remove what killed runs have left.
     Clean {
         /// Only this run, by its process ID.
@@ -120,13 +124,14 @@ impl RealCommand {
                 let duration = Duration::from_secs_f64(minutes * 60.0);
                 measure(beside, |places, systems, handle| calm::watch_under(stress, places, systems, duration, handle))
             }
+            Self::Robustness(flags) => flags.run(),
             Self::Clean { run, .. } => clean(run).map(|()| 0),
         }
     }
 }
 
 pub(crate) fn log_to_stderr() {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).init();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(|| answer::Diagnostics).with_target(false).init();
 }
 
 fn disturb(flags: &RunFlags) -> anyhow::Result<usize> {
