@@ -33,8 +33,8 @@ QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARG
 endef
 PEER_TIERS = vet peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-long chaos-federation $(PEER_TIERS) diff-api
-BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
+  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
+BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
@@ -190,10 +190,20 @@ chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same fo
 chaos-long: root build ## Three real members of the store under random faults for an hour
 	$(call chaos_for,60)
 
+ROBUSTNESS = $(QUICK)/quorate-chaos robustness --seed $(or $(SEED),$$RANDOM) --jobs $(or $(JOBS),1)
+# Members with the seeded bug $(1) must fail the check $(2).
+rejects = QUORATE_BIN=$(abspath $(QUICK))/examples/seeded_member QUORATE_SEEDED_BUG=$(1) $(ROBUSTNESS) --faults Isolate,Delay --expect-failure $(2)
+robustness: root programs ## etcd's robustness tests on etcd, on two seeded bugs, then RUNS=N (50) times on our store, JOBS=N at a time (needs Go)
+	peers=$$(tests/peers/build etcd) && $(ROBUSTNESS) --runs 3 --etcd "$$peers/etcd"
+	$(call cargo,build) $(FEATURES) -p quorate-raft-store-server --features quorate-raft-store/seeded-bugs --example seeded_member
+	$(call rejects,StaleRead,linearization)
+	$(call rejects,DroppedEvent,watch)
+	$(ROBUSTNESS) --runs $(or $(RUNS),50)
+
 scenarios: root build ## The scenarios of examples/chaos/, with reports in the target directory; the upgrade is from UPGRADE_FROM=FILE
 	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images" pause probe busybox nginx redis
 	mkdir -p $(TARGET)/scenarios
-	for name in leader-loss split-brain node-loss zone-loss cluster-loss redis; do \
+	for name in leader-loss half-broken-leader split-brain node-loss zone-loss cluster-loss redis; do \
 	  $(BUILT)/quorate-chaos scenario examples/chaos/$$name.yaml --report $(TARGET)/scenarios/$$name.html || exit; \
 	done
 	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \
@@ -234,11 +244,11 @@ test-arm64: root ## Cross-build for arm64 (compiles everything again), and run t
 	$(MAKE) dist ARCH=arm64
 	tests/arm64 $(TARGET)/dist/quorate-*-linux-arm64.tar.gz
 
-test-network: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+test-network failover bench-dns: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, policies on another plugin, --virtual-ip, and witnesses of a dead node (needs kubectl)
 	images/build $(IMAGES)
 	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
-	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip witnesses; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
+	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip witnesses dns outage partial_faults; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
 
 test-tutorial: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 test-tutorial: root programs ## Follow docs/tutorial.md command by command, and compare the output (needs kubectl)
@@ -273,6 +283,7 @@ peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manage
 peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd; Prometheus; other CNI plugins, kube-proxy and containerd 2; devices
 	tests/node/run settings $(BUILT)/quorate
 	tests/node/run devices $(BUILT)/quorate
+	tests/node/run outage $(BUILT)/quorate
 	tests/node/run differential $(BUILT)/quorate
 	tests/node/run migration $(BUILT)/quorate
 	tests/node/run monitoring $(BUILT)/quorate
@@ -316,7 +327,7 @@ bench-jobs: root tools ## One-pod Jobs and a large Deployment on simulated nodes
 bench-flood: root tools ## A member of MEMORY=MIB (1024) under the costliest requests for DURATION=SECONDS (300)
 	bench/flood
 
-bench-overload: root tools ## Live nodes through a stall and an overload: NODES=N, STALL=SECONDS, OVERLOAD=SECONDS, FACTOR=N
+bench-overload: root tools ## Live nodes through a stall and an overload: NODES=N, STALL=SECONDS, OVERLOAD=SECONDS, FACTOR=N; MEMBERS=N
 	bench/overload
 
 bench-autoscale: root tools ## From a step in the load to an autoscaler's new pods, on real containers
@@ -324,6 +335,10 @@ bench-autoscale: root tools ## From a step in the load to an autoscaler's new po
 
 bench-policy: root tools ## From a change of a NetworkPolicy to its enforcement, with 1,000 policies and 5,000 pods
 	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- python3 -B bench/policy.py
+
+bench-dns: root build ## Cached DNS answers for each CPU second, beside CoreDNS (needs micromamba or COREDNS)
+	images/build $(IMAGES)
+	bench/dns $(BUILT)/quorate $(IMAGES)
 
 bench-node: root build ## Pod start and exit beside the kubelet; memory and the Service proxy (needs Go)
 	tests/node/run figures $(BUILT)/quorate
@@ -337,6 +352,7 @@ bench-federation: root dns-tools build ## The figures of federation: placement, 
 ALL_ROUND_TRIPS := 0,2,20,40,80
 failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N, ROUND_TRIPS=MS,MS (needs Go)
 	$(BUILT)/quorate-chaos failover --etcd --round-trips $(or $(ROUND_TRIPS),$(ALL_ROUND_TRIPS)) --times $(or $(TIMES),20) $(if $(KILLS),--kills $(KILLS)) $(if $(ETCD_EVERY),--etcd-every $(ETCD_EVERY))
+	python3 -B tests/network/virtual_ip.py $(BUILT)/quorate $(IMAGES) --figures
 
 calm: root build ## Needless elections in MINUTES=N under twofold CPU overload, beside etcd
 	$(BUILT)/quorate-chaos calm --etcd --minutes $(or $(MINUTES),1)
