@@ -95,7 +95,7 @@ async fn rights_skip_the_stages_and_no_rollback_or_undo_restores_them() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_write_holds_back_the_grant_that_depends_on_it() {
     for (refused, meanwhile) in [("roles", &["app:secrets"][..]), ("rolebindings", &["ann:secrets", "app:secrets"])] {
-        let mut lab = readers(json!({})).await;
+        let mut lab = readers(staged(json!({}))).await;
         lab.us.refuse_writes(Some(refused));
         replace_ann_by_bob(&lab.hub);
         for _leader in 0..2 {
@@ -112,7 +112,7 @@ async fn a_refused_write_holds_back_the_grant_that_depends_on_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_role_is_widened_only_after_its_deleted_binding_has_gone() {
-    let mut lab = readers(json!({})).await;
+    let mut lab = readers(staged(json!({}))).await;
     lab.us.refuse_writes(Some("rolebindings"));
     lab.hub.set("rolebindings", "shop", "readers", None);
     permit(&lab.hub, "*");
@@ -126,7 +126,7 @@ async fn a_role_is_widened_only_after_its_deleted_binding_has_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_that_lands_late_grants_nothing() {
-    let mut lab = readers(json!({})).await;
+    let mut lab = readers(staged(json!({}))).await;
     lab.us.delay_writes();
     permit(&lab.hub, "*");
     lab.settle().await;
@@ -141,7 +141,7 @@ async fn a_write_that_lands_late_grants_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_binding_does_not_reach_a_members_own_wider_role() {
-    let mut lab = shop(json!({})).await;
+    let mut lab = shop(staged(json!({}))).await;
     permit(&lab.eu, "pods");
     permit(&lab.us, "secrets");
     permit(&lab.hub, "pods");
