@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope, blocking};
+use sha2::{Digest, Sha256};
 use tokio::process::{Child, Command};
 
 use crate::config::{CONTAINERD_SOCKET, Config};
@@ -342,10 +343,22 @@ fn write_files(config: &Config, cni: &CniPlaces, handlers: &str) -> Result<(&'st
         .map_err(|source| file(&registries, source))?;
     let path = directory.join(CONFIGURATION_FILE);
     let snapshotter = snapshotter(&directory);
-    let text = configuration(config, cni, snapshotter, state::prepare(&directory)) + handlers;
+    let text = configuration(config, cni, snapshotter, state::prepare(&directory)) + handlers + &process_fingerprint();
     let is_changed = std::fs::read_to_string(&path).is_ok_and(|before| before != text);
     std::fs::write(&path, text).map_err(|source| file(&path, source))?;
     Ok((snapshotter, is_changed))
+}
+
+/// A comment that changes with containerd's program and proxy variables, so that a restart of the agent applies those too.
+fn process_fingerprint() -> String {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let program = std::env::split_paths(&path).find_map(|directory| directory.join("containerd").metadata().ok());
+    let version = program.map(|file| (file.len(), file.modified().ok()));
+    let proxies =
+        ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"].map(std::env::var_os);
+
+    // A proxy's URL may hold a password.
+    format!("\n# process: {}\n", hex::encode(Sha256::digest(format!("{version:?} {proxies:?}"))))
 }
 
 /// The file system layers are kept in: overlay where the data directory can carry it.
