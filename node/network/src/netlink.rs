@@ -283,8 +283,9 @@ pub(crate) async fn interface_with(
     handle: &rtnetlink::Handle,
     address: IpAddr,
 ) -> Result<Option<(u32, Option<u32>)>, NetlinkError> {
-    let mut addresses = std::pin::pin!(handle.address().get().execute());
-    while let Some(found) = addresses.try_next().await.doing("list addresses")? {
+    // To its end: a socket refuses another dump while one is unfinished.
+    let addresses: Vec<_> = handle.address().get().execute().try_collect().await.doing("list addresses")?;
+    for found in addresses {
         if local_address(&found) != Some(address) {
             continue;
         }
