@@ -316,6 +316,7 @@ pub(crate) fn start(
     env: &Env,
     scope: &Scope,
 ) -> impl Future<Output = anyhow::Error> + use<> {
+    crate::process::stderr::register_metrics(&config.metrics);
     let client = match ClientMetrics::register(&config.metrics, env.clock.clone()) {
         Ok(metrics) => metrics.around("kubelet", client),
         Err(error) => {
