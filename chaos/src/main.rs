@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use quorate_chaos::{real, simulation};
-use quorate_env::answer;
+use quorate_terminal::answer;
 use quorate_scenario::command::ScenarioFlags;
 
 /// The simulations allocate as much as the members that they hold.

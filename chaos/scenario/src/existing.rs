@@ -3,8 +3,8 @@
 use std::io::BufRead;
 
 use anyhow::{Result, ensure};
-use quorate_env::answer;
 use quorate_reflector::client::{Request, escape, text};
+use quorate_terminal::answer;
 use serde_json::json;
 
 use crate::api::{Api, tolerate};

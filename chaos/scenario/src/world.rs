@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use parking_lot::Mutex;
+use quorate_env::Clock;
 use quorate_env::clock::Instant;
-use quorate_env::{Clock, answer};
 use quorate_lab::interrupt;
+use quorate_terminal::answer;
 use serde_json::Value;
 
 use crate::api::Api;
@@ -134,9 +135,9 @@ pub(crate) fn seconds(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e6).round() / 1e6
 }
 
-/// A closed standard output must not end a run before it has cleaned up. Text from a cluster must not steer the terminal.
+/// A closed standard output must not end a run before it has cleaned up.
 pub(crate) fn say(line: impl Display) {
-    let _unread = answer::say(line.to_string().replace(|letter: char| letter.is_control() && letter != '\n', " "));
+    let _unread = answer::say(line);
 }
 
 /// Runs `work` on every item at once, and fails if any has failed.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate_env::{Clock, answer};
+use quorate_env::Clock;
+use quorate_terminal::answer;
 
 use super::Plan;
 use super::batch::{Batch, HIT, Subject};
@@ -88,7 +89,11 @@ impl Seed {
         #[cfg(feature = "seeded-bugs")]
         self.bug.as_deref().map_or(Ok(()), arm)?;
         if self.log {
-            tracing_subscriber::fmt().with_writer(std::io::stderr).with_timer(SimulatedTime::default()).init();
+            tracing_subscriber::fmt()
+                .with_ansi(false)
+                .with_writer(|| answer::Diagnostics)
+                .with_timer(SimulatedTime::default())
+                .init();
         }
         let plan = Plan::of(self.number).without(&self.without.into_iter().collect::<BTreeSet<_>>());
         let (run, hit) = super::run_counting_faults(&plan)?;

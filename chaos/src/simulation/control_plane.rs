@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate_control_plane_sim::{FaultKind, History, Plan, Run, coverage};
 use quorate_env::clock::Instant;
-use quorate_env::{Clock, answer, bugs};
+use quorate_env::{Clock, bugs};
+use quorate_terminal::answer;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -75,7 +76,7 @@ impl Seed {
             // The simulation's own first line sets the origin of the times.
             let filter = EnvFilter::try_new(format!("{filter},quorate_control_plane_sim=info"))?;
             let logs = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
-            logs.with_writer(std::io::stderr).with_timer(SimulatedTime::default()).init();
+            logs.with_writer(|| answer::Diagnostics).with_timer(SimulatedTime::default()).init();
         }
         let plan = Plan::of(self.number).without(&self.without);
         let run = run_on_new_thread(plan.clone())?;
