@@ -141,15 +141,18 @@ class Machine(Host):
         """Starts a cluster of its own."""
         self.launch(["up", "--kubeconfig", os.environ["KUBECONFIG"]], *flags)
 
-    def launch(self, role: list[str], *flags: str) -> None:
+    def common_flags(self) -> list[str]:
         common = (
             f"--name {self.name} --data-dir {self.name} --runtime containerd "
             f"--cgroup-root {os.environ['LAN_CGROUP']}/{self.name} --shutdown-grace-period 1s "
             "--eviction-hard memory.available<10Mi --image-archives"
         )
+        return [*common.split(), f"{os.environ['LAN_IMAGES']}/busybox.tar"]
+
+    def launch(self, role: list[str], *flags: str) -> None:
         # An IPv6-only machine shows that the default is right.
         address = [f"--node-address={it}" for it in self.addresses if ":" not in it]
-        self.spawn(*role, *common.split(), f"{os.environ['LAN_IMAGES']}/busybox.tar", *address, *flags)
+        self.spawn(*role, *self.common_flags(), *address, *flags)
         if "--listen=[::]:6443" in flags:
             # The kubeconfig names the machine's loopback address.
             path = Path(os.environ["KUBECONFIG"])
