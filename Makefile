@@ -327,7 +327,7 @@ bench-jobs: root tools ## One-pod Jobs and a large Deployment on simulated nodes
 bench-flood: root tools ## A member of MEMORY=MIB (1024) under the costliest requests for DURATION=SECONDS (300)
 	bench/flood
 
-bench-overload: root tools ## Live nodes through a stall and an overload: NODES=N, STALL=SECONDS, OVERLOAD=SECONDS, FACTOR=N; MEMBERS=N
+bench-overload: root tools ## Live nodes through a stall and an overload: NODES=N, STALL=SECONDS, OVERLOAD=SECONDS, FACTOR=N, MEMBERS=N
 	bench/overload
 
 bench-autoscale: root tools ## From a step in the load to an autoscaler's new pods, on real containers

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// Upstream's 200 ms would fail most requests on a busy machine.
-	requestTimeout = 500 * time.Millisecond
+	// Upstream's 200 ms would fail most requests on a busy machine. The longer faults still outlast this.
+	requestTimeout = 2 * time.Second
 	// After the traffic, for a last write to succeed and to reach the watch on every member.
 	drainTimeout  = 60 * time.Second
 	drainInterval = 200 * time.Millisecond
