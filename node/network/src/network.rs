@@ -247,6 +247,7 @@ pub async fn is_absent() -> bool {
 pub fn remove<'a>(config: &'a Settings, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<(), RemoveError>> {
     Box::pin(async move {
         standby::dismiss(&config.state_dir).await;
+        Caches::discard(&config.state_dir).await;
         let connection = scope.child("removal");
         let netlink = crate::netlink::open(&connection)?;
         let _ended_before_its_handle = connection.token().drop_guard();

@@ -27,6 +27,9 @@ use super::watch::Object;
 use crate::events::{Level, Recorder, node_reference};
 
 const VERSION: u32 = 1;
+const SERVICES_FILE: &str = "services.cache";
+const POLICIES_FILE: &str = "policies.cache";
+const PROBES_FILE: &str = "probes.cache";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// How long a starting agent waits for the API before it uses the cache.
 const API_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,11 +52,21 @@ pub(super) struct Caches {
 impl Caches {
     pub(super) async fn open(config: &Settings, events: &Recorder, clock: &Clock, scope: &Scope) -> Self {
         let open = |name| Cache::open(name, config, events, clock, scope);
+        if config.without.policy {
+            let _absent = tokio::fs::remove_file(config.state_dir.join(POLICIES_FILE)).await;
+        }
 
         Self {
-            services: open("services.cache").await,
-            policies: if config.without.policy { None } else { Some(open("policies.cache").await) },
-            probes: open("probes.cache").await,
+            services: open(SERVICES_FILE).await,
+            policies: if config.without.policy { None } else { Some(open(POLICIES_FILE).await) },
+            probes: open(PROBES_FILE).await,
+        }
+    }
+
+    /// For a node whose rules are removed: it may return much later.
+    pub(super) async fn discard(state_dir: &Path) {
+        for name in [SERVICES_FILE, POLICIES_FILE, PROBES_FILE] {
+            let _absent = tokio::fs::remove_file(state_dir.join(name)).await;
         }
     }
 
@@ -251,7 +264,8 @@ struct CacheFile {
     path: PathBuf,
     /// The first line: version, boot and node.
     header: String,
-    /// Every agent binds it at its start. If it is newer than the file, an agent that kept no cache has run in between.
+    /// An agent with its own pod network binds it at its start. If it is newer than the file, an agent that
+    /// kept no cache has run in between.
     cni_socket: PathBuf,
 }
 

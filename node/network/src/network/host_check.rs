@@ -17,6 +17,8 @@ use crate::netlink::{self, NetlinkError};
 
 /// A network manager that restarts removes the address for a moment.
 const MISSES_TO_REPORT: u32 = 2;
+/// While a link flaps, the default route may lead into another network, where the node would then stay.
+const MISSES_TO_CHANGE_INTERFACE: u32 = 30;
 const IPV6_FORWARDING: &str = "ipv6/conf/all/forwarding";
 
 pub(super) struct HostCheck {
@@ -42,11 +44,15 @@ impl HostCheck {
     pub(super) async fn run(self, clock: Clock) {
         // `None` until an interface has had the address, which none does behind NAT.
         let mut misses: Option<u32> = None;
+        let mut last_uplink = None;
 
         loop {
-            let uplink = self.uplink().await;
+            let uplink = self.interface_with(self.address).await;
             match &uplink {
-                Ok(Some(_)) => misses = Some(0),
+                Ok(Some(name)) => {
+                    misses = Some(0);
+                    last_uplink = Some(name.clone());
+                }
                 Ok(None) => misses = misses.map(|count| count.saturating_add(1)),
                 Err(error) => tracing::debug!(%error, "cannot look up the node's address"),
             }
@@ -54,7 +60,10 @@ impl HostCheck {
             let old = self.address;
             let is_lost = misses >= Some(MISSES_TO_REPORT);
             let detected = self.config.detect_address.filter(|_| is_lost).and_then(|detect| detect());
-            if let Some(new) = detected.filter(|new| *new != old && new.is_ipv4() == old.is_ipv4()) {
+            if let Some(new) = detected.filter(|new| *new != old && new.is_ipv4() == old.is_ipv4())
+                && (misses >= Some(MISSES_TO_CHANGE_INTERFACE)
+                    || self.interface_with(new).await.is_ok_and(|name| name == last_uplink))
+            {
                 tracing::error!(%old, %new, "the node's address has changed; the agent exits, and its next start uses the new one");
                 return;
             }
@@ -70,9 +79,9 @@ impl HostCheck {
         }
     }
 
-    /// The name of the interface with the node's address.
-    async fn uplink(&self) -> Result<Option<String>, NetlinkError> {
-        let Some((index, _)) = netlink::interface_with(&self.netlink, self.address).await? else { return Ok(None) };
+    /// The name of the interface that has `address`.
+    async fn interface_with(&self, address: IpAddr) -> Result<Option<String>, NetlinkError> {
+        let Some((index, _)) = netlink::interface_with(&self.netlink, address).await? else { return Ok(None) };
         let attributes = netlink::attributes_of(&self.netlink, index).await?;
 
         Ok(attributes.into_iter().find_map(|attribute| match attribute {

@@ -65,7 +65,8 @@ pub(super) async fn run(
             is_removed = !plan.is_active() && outcome.is_ok();
             is_idle = is_removed;
             let status = state.status(outcome.err());
-            let is_cut_off = plan.encrypts_nodes && state.device.is_none();
+            // Only by its own flag: a peer's must not take this node out.
+            let is_cut_off = parts.settings.encrypt_pod_traffic && state.device.is_none();
             parts.faults.set(Subject::WireGuard, status.failure.clone().filter(|_| is_cut_off));
             let before = publish.borrow().clone().unwrap_or_default();
             if let Some(error) = status.failure.as_ref().filter(|_| status.failure != before.failure) {
