@@ -120,6 +120,6 @@ async fn serve(
             server::serve_tcp(tcp, Arc::clone(&responder), env.clock.clone()),
         );
     }
-    scope.spawn_lasting_until_cancelled("dns", server::serve_udp(udp, responder, env.clock.clone()));
+    scope.spawn_lasting("dns", server::serve_udp(udp, responder, env.clock.clone(), scope.clone()));
     Ok(address)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use quorate_env::Clock;
+use quorate_env::{Clock, Scope};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
@@ -26,10 +26,18 @@ const MAX_CONNECTIONS: usize = 1024;
 const MAX_PIPELINED: usize = 32;
 /// An error such as a lack of file descriptors would recur at once.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
+/// For the queries that a server has received when another takes over.
+pub(super) const DRAIN: Duration = Duration::from_millis(500);
 
-pub(super) async fn serve_udp(socket: UdpSocket, responder: Arc<Responder>, clock: Clock) {
-    let socket = Arc::new(socket);
+pub(super) async fn serve_udp(socket: UdpSocket, responder: Arc<Responder>, clock: Clock, scope: Scope) {
     let mut tasks = JoinSet::new();
+    scope.token().run_until_cancelled(receive_udp(socket, responder, &mut tasks, &clock)).await;
+
+    let _client_retries = clock.timeout(DRAIN, async { while tasks.join_next().await.is_some() {} }).await;
+}
+
+async fn receive_udp(socket: UdpSocket, responder: Arc<Responder>, tasks: &mut JoinSet<()>, clock: &Clock) {
+    let socket = Arc::new(socket);
     let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
     let mut key = Vec::new();
     let mut response = Vec::new();

@@ -145,6 +145,7 @@ async fn stand_by() -> Option<()> {
         udp: std::io::stdout().as_fd().try_clone_to_owned().ok()?.into(),
         tcp: tcp.local_addr().is_ok().then_some(tcp),
     };
+    let udp = sockets.udp.try_clone().ok()?;
     let saved = std::fs::read(directory.join(CATALOG_FILE)).ok().and_then(|text| Catalog::from_json(&text).ok());
     let (env, scope) = (Env::real(), Scope::root("standby"));
     let catalog = SharedCatalog::new(saved.unwrap_or_default().into());
@@ -153,6 +154,12 @@ async fn stand_by() -> Option<()> {
     while std::fs::read_to_string(directory.join(OWNER_FILE)).is_ok_and(|owner| owner == std::process::id().to_string())
     {
         env.clock.sleep(OWNER_CHECK).await;
+    }
+
+    if directory.join(OWNER_FILE).exists() {
+        // Closing the socket would lose its queue. Once it is connected, new queries go to the agent's socket alone.
+        udp.connect(udp.local_addr().ok()?).ok()?;
+        env.clock.sleep(super::server::DRAIN).await;
     }
     Some(())
 }

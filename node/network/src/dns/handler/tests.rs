@@ -207,7 +207,8 @@ async fn only_a_resolver_that_leads_back_here_loops() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let own = socket.local_addr().unwrap();
     let dns = Arc::new(responder(&[&Resolver::start(NXDomain, &[]).await], &[("stubDomains", &format!("corp {own}"))]));
-    Scope::root("test").spawn("dns", crate::dns::server::serve_udp(socket, Arc::clone(&dns), env.clock.clone()));
+    let scope = Scope::root("test");
+    scope.spawn("dns", crate::dns::server::serve_udp(socket, Arc::clone(&dns), env.clock.clone(), scope.clone()));
 
     let looping = dns.loops.looping(dns.forwarder.routes().all(), &env).await;
     assert_eq!(looping.iter().map(|route| route.resolver).collect::<Vec<_>>(), [own]);
