@@ -32,17 +32,22 @@ pub(crate) fn measure(recording: &Recording) -> Vec<Failover> {
     for (at, event, is_start) in &events {
         let until =
             events.iter().map(|(time, ..)| *time).find(|time| *time > at + SAME_MOMENT).unwrap_or(f64::INFINITY);
-        let each = recording.loads.iter().map(|load| after(load, event, *at, until));
+        // A request that is in flight when the next fault begins has not failed because of the healing before it.
+        let next_fault = events.iter().find(|(time, _, begins)| *begins && !*is_start && *time >= until);
+        let failed_before = next_fault.map_or(f64::INFINITY, |(time, ..)| *time);
+
+        let each = recording.loads.iter().map(|load| after(load, event, *at, until, failed_before));
         failovers.extend(each.filter(|failover| *is_start || failover.last_failure.is_some()));
     }
     failovers
 }
 
 /// Failures before `until` are this event's; the recovery from them may come later.
-fn after(load: &LoadRecord, event: &str, at: f64, until: f64) -> Failover {
+fn after(load: &LoadRecord, event: &str, at: f64, until: f64, failed_before: f64) -> Failover {
     let requests = &load.requests[load.requests.partition_point(|request| request.start < at)..];
     let own = &requests[..requests.partition_point(|request| request.start < until)];
-    let last_failure = own.iter().rposition(|request| request.error.is_some());
+    let last_failure =
+        own.iter().rposition(|request| request.error.is_some() && request.start + request.latency < failed_before);
     let good = requests[last_failure.unwrap_or(0)..].iter().find(|request| request.error.is_none());
     Failover {
         load: load.name.clone(),

@@ -81,6 +81,18 @@ fn a_lost_write_and_a_second_leader_are_found() {
 }
 
 #[test]
+fn a_request_that_the_next_fault_breaks_does_not_count_for_the_healing() {
+    // The request from 6 s fails at 6.25 s.
+    for (start, counts) in [(6.1, false), (6.4, true)] {
+        let mut recording = recording("............x...");
+        recording.faults.push(FaultRecord { start, end: start, ..FaultRecord::default() });
+
+        let failovers = failover::measure(&recording);
+        assert_eq!(failovers.iter().any(|failover| failover.event == "the end of fault 1"), counts);
+    }
+}
+
+#[test]
 fn failures_count_for_the_fault_or_the_healing_before_them() {
     let times =
         |pattern| failover::measure(&recording(pattern)).iter().map(|at| (at.at, at.seconds)).collect::<Vec<_>>();
