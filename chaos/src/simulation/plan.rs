@@ -15,6 +15,9 @@ const MOST_FAULTS: u64 = 10;
 const SHORTEST: Duration = Duration::from_millis(20);
 const LONGEST: Duration = Duration::from_millis(3000);
 
+/// A run that checks liveness is twice as long, so its clients are slow to keep its cost the same.
+const LIVENESS_PAUSE: Duration = Duration::from_millis(60);
+
 const HOUR_MS: u64 = 3_600_000;
 
 /// See the module.
@@ -173,7 +176,7 @@ impl Plan {
             })
             .collect();
         faults.sort_by_key(|fault| fault.at);
-        Self {
+        let mut plan = Self {
             seed,
             clients: number(3, 6),
             watchers: number(2, 4),
@@ -185,7 +188,12 @@ impl Plan {
             disk_delay: Duration::from_micros(among(&[200, 2000, 20_000])),
             checkpoint_log_bytes: among(&[4 << 10, 32 << 10, 1 << 30]),
             faults,
+        };
+
+        if plan.extra() == Some(Extra::Liveness) {
+            plan.pause = LIVENESS_PAUSE;
         }
+        plan
     }
 
     /// Leave some faults out, by their numbers.
