@@ -18,7 +18,7 @@ use super::wire::Template;
 
 const MAX_BYTES: usize = 8 << 20;
 /// The TTL of a stale answer, and the highest of a later resolver's: the preferred resolver may be back soon.
-const PROVISIONAL_TTL: u32 = 5;
+pub(super) const PROVISIONAL_TTL: u32 = 5;
 /// For this long after a failed refresh, clients do not wait for the next one.
 const FAILURE_MEMORY: Duration = Duration::from_secs(30);
 
@@ -118,7 +118,6 @@ impl Cache {
         let is_used = self.remove(key).is_some();
         let Some(ttl) = lifetime(message) else { return };
         let Some(template) = Template::new(message) else { return };
-        let ttl = if response.rank == 0 { ttl } else { ttl.min(PROVISIONAL_TTL) };
 
         let entry = Entry {
             query: message.queries[0].clone(),

@@ -15,7 +15,7 @@ use quorate_env::{Clock, Env};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::cache::{Cache, Freshness, Key};
+use super::cache::{Cache, Freshness, Key, PROVISIONAL_TTL};
 use super::routes::{self, Routes};
 use super::slots::{Slot, Slots};
 use super::upstream::{MAX_RELAYED, Resolvers, Transport};
@@ -204,11 +204,20 @@ impl Shared {
             return None;
         };
         response.message = relayed(&lookup.request, response.message);
+        if response.rank > 0 {
+            cap_ttls(&mut response.message, PROVISIONAL_TTL);
+        }
 
         if routes::is_unaffected(query, &lookup.routes.config, config) {
             state.cache.insert(&lookup.key, &response, config, now);
         }
         Some(response.message)
+    }
+}
+
+fn cap_ttls(message: &mut Message, max: u32) {
+    for record in message.answers.iter_mut().chain(&mut message.authorities).chain(&mut message.additionals) {
+        record.ttl = record.ttl.min(max);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Asks other resolvers, always in their configured order: a company's resolver knows names that the next one denies.
 //!
-//! A resolver that is down keeps its place, and only loses most of its head start. So it is back with its first answer.
+//! A resolver that is down keeps its place, and only loses most of its head start. It is back with the first answer
+//! that arrives in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -25,7 +26,8 @@ pub const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 const ROUNDS: usize = 2;
 /// Resolvers that are asked; a resolver library knows no more either.
 pub(super) const MAX_UPSTREAMS: usize = 3;
-/// A resolver is down after so many queries in a row without an answer.
+/// A resolver is down after so many misses in a row. Those within one [`ANSWER_DEADLINE`] count once: they may all be
+/// for one broken domain.
 const MISSES_UNTIL_DOWN: u32 = 3;
 /// The next resolver is asked this long after one that is down.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -73,6 +75,7 @@ pub(crate) struct Resolvers {
 #[derive(Debug)]
 struct Silence {
     misses: u32,
+    next_miss_counts: Instant,
     last_full_wait: Instant,
 }
 
@@ -149,7 +152,14 @@ impl Resolvers {
 
         let mut silent = self.silent.lock();
         if let Err(error) = &result {
-            let silence = silent.entry(resolver).or_insert(Silence { misses: 0, last_full_wait: self.env.clock.now() });
+            let now = self.env.clock.now();
+            let first = Silence { misses: 0, next_miss_counts: now, last_full_wait: now };
+            let silence = silent.entry(resolver).or_insert(first);
+            if now < silence.next_miss_counts {
+                return result;
+            }
+
+            silence.next_miss_counts = now + ANSWER_DEADLINE;
             silence.misses = silence.misses.saturating_add(1);
             if silence.misses == MISSES_UNTIL_DOWN {
                 tracing::info!(%error, "a DNS resolver is down");
@@ -256,7 +266,8 @@ mod tests {
 
         for _ in 0..MISSES_UNTIL_DOWN {
             assert!(resolvers.claim_full_wait(address));
-            resolvers.ask_one(address, 0, &[0; 12], Transport::Udp).await.unwrap_err();
+            let concurrent = (0..MISSES_UNTIL_DOWN).map(|_| resolvers.ask_one(address, 0, &[0; 12], Transport::Udp));
+            assert!(futures::future::join_all(concurrent).await.iter().all(Result::is_err));
         }
         assert!(!resolvers.claim_full_wait(address));
 

@@ -145,6 +145,12 @@ async fn the_first_resolver_keeps_its_place_and_its_names_through_a_failure() {
 }
 
 #[tokio::test]
+async fn the_answer_of_a_later_resolver_has_a_short_ttl() {
+    let dns = responder(&[&Resolver::start(ServFail, &[]).await, &Resolver::start(NoError, &[1]).await], &[]);
+    assert_eq!(dns.exchange("web", RecordType::A, client(1)).await.answers[0].ttl, 5);
+}
+
+#[tokio::test]
 async fn a_pod_without_slots_blocks_neither_cluster_names_nor_other_pods() {
     let dns = responder(&[&Resolver::start(NoError, &[1]).await], &[]);
     let mut waiting: Vec<_> = (0..MAX_RELAYED).map(|_| Box::pin(dns.ask("slow"))).collect();
