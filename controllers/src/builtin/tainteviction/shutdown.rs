@@ -4,6 +4,7 @@
 //! confirm their end, which a StatefulSet waits for.
 
 use super::{NOT_READY, has_default_toleration};
+use crate::builtin::nodefit::repels;
 use crate::informer::Cache;
 use crate::objects::{Node, Pod, Projected, Taint, condition};
 
@@ -23,9 +24,14 @@ pub(super) fn needs_replacement(pod: &Pod, node: &Node, cache: &Cache) -> bool {
     // The node itself fails the pods that it will not restart, and a Job counts those.
     let is_failing = pod.status.reason == "Terminated";
     let not_ready = Taint { key: NOT_READY.to_owned(), effect: "NoExecute".to_owned(), ..Taint::default() };
+    // A template that names this node would have its replacements evicted in a loop.
+    let has_started = !pod.status.container_statuses.is_empty();
+    let admits =
+        |other: &Node| !other.spec.unschedulable && !repels(&pod.spec.tolerations, other, &["NoSchedule", "NoExecute"]);
 
     !is_failing
+        && has_started
         && pod.controller().is_some()
         && has_default_toleration(pod, &not_ready)
-        && cache.nodes.all().iter().any(|other| other.is_ready() && !other.spec.unschedulable)
+        && cache.nodes.all().iter().any(|other| other.is_ready() && admits(other))
 }

@@ -63,13 +63,16 @@ fn a_shutdown_evicts_only_stopped_pods_that_can_be_replaced() {
     let stopped = json!({
         "metadata": {"name": "p", "ownerReferences": [owner]},
         "spec": {"tolerations": [{"key": NOT_READY, "operator": "Exists", "tolerationSeconds": 300}]},
-        "status": {},
+        "status": {"containerStatuses": [{"name": "c"}], "conditions": [], "reason": ""},
     });
     let cache = Cache::default();
     let is_evicted = |pod: &Value, message| {
         shutdown::needs_replacement(&serde_json::from_value(pod.clone()).unwrap(), &node("n", "False", message), &cache)
     };
 
+    let mut tainted = node("tainted", "True", "");
+    tainted.spec.taints.push(taint("k", None));
+    cache.nodes.put(tainted);
     assert!(!is_evicted(&stopped, "node is shutting down"));
     cache.nodes.put(node("other", "True", ""));
     assert!(is_evicted(&stopped, "node is shutting down"));
@@ -78,8 +81,9 @@ fn a_shutdown_evicts_only_stopped_pods_that_can_be_replaced() {
     for (field, value) in [
         ("/metadata/ownerReferences", json!([])),
         ("/spec/tolerations/0/tolerationSeconds", json!(3600)),
-        ("/status", json!({"conditions": [{"type": "Ready", "status": "True"}]})),
-        ("/status", json!({"reason": "Terminated"})),
+        ("/status/conditions", json!([{"type": "Ready", "status": "True"}])),
+        ("/status/reason", json!("Terminated")),
+        ("/status/containerStatuses", json!([])),
     ] {
         let mut pod = stopped.clone();
         *pod.pointer_mut(field).unwrap() = value;
