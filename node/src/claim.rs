@@ -8,6 +8,7 @@ mod holder;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -55,6 +56,8 @@ pub(crate) struct Claim {
     certificate_expiry: Option<watch::Receiver<Timestamp>>,
     state: watch::Sender<State>,
     own: Mutex<Own>,
+    /// The API has shown another machine as the holder.
+    is_contested: AtomicBool,
 }
 
 struct Own {
@@ -105,6 +108,7 @@ impl Claim {
             owns_name: settings.owns_name,
             certificate_expiry: settings.certificate_expiry.clone(),
             state: watch::Sender::new(if settings.owns_name { State::Held } else { State::Waiting }),
+            is_contested: AtomicBool::new(false),
             own: Mutex::new(Own { holder, is_written: false, insists_in: 0 }),
         })
     }
@@ -136,6 +140,10 @@ impl Claim {
         drop(state.wait_for(|state| *state == State::Held).await);
     }
 
+    pub(crate) fn is_contested(&self) -> bool {
+        self.is_contested.load(Ordering::Relaxed)
+    }
+
     /// Resolves, with the reason, when another agent has taken the name.
     pub(crate) async fn lost(&self) -> String {
         let mut state = self.state.subscribe();
@@ -161,6 +169,7 @@ impl Claim {
             let pause = match looked {
                 Ok(None) => break,
                 Ok(Some(other)) => {
+                    self.is_contested.store(true, Ordering::Relaxed);
                     if observed.is_alive && !std::mem::replace(&mut is_reported, true) {
                         let message = self.conflict(&other, "waits and runs no pods");
                         tracing::error!("{message}");

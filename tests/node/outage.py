@@ -139,6 +139,8 @@ def keep_pods(machine: Machine) -> None:
     containerd = Path(DATA, "node/containerd/pid").read_text()
     assert "changed.example" in Path(f"/proc/{containerd}/environ").read_text()
     stop(machine.agent)
+    moved = attempt(machine.quorate, "node", "--config", WORK / "node.yaml", f"--containerd-address={SOCKET}", timeout=60)
+    assert "left running in the previous containerd" in moved.stderr
     (CACHE / "pods.v1.json").write_text("[{")
     machine.node(keep_pods=False)
     await_event("node/one", "pods.v1.json is damaged")

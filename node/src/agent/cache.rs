@@ -104,6 +104,10 @@ fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
     durable::write_unsynced(path, &serde_json::to_vec(content)?, Access::Private)
 }
 
+pub(super) fn has_pods(root: &Path) -> bool {
+    root.join(DIRECTORY).join(PODS).exists()
+}
+
 /// For a node whose pods have stopped.
 pub(super) async fn discard(root: &Path) {
     let directory = root.join(DIRECTORY);

@@ -1,10 +1,12 @@
 //! The steps of the agent's start that need the API. A node that has pods to run goes on without them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::{Clock, Env};
 use tokio_util::sync::CancellationToken;
 
+use crate::claim::Claim;
 use crate::objects::Objects;
 use crate::pod::shared::Shared;
 
@@ -16,15 +18,17 @@ pub(super) struct ApiProgress {
     pub registered: CancellationToken,
     online: CancellationToken,
     can_start_offline: bool,
+    claim: Arc<Claim>,
     clock: Clock,
 }
 
 impl ApiProgress {
-    pub(super) fn new(can_start_offline: bool, env: &Env) -> Self {
+    pub(super) fn new(can_start_offline: bool, claim: &Arc<Claim>, env: &Env) -> Self {
         Self {
             registered: CancellationToken::new(),
             online: CancellationToken::new(),
             can_start_offline,
+            claim: claim.clone(),
             clock: env.clock.clone(),
         }
     }
@@ -32,7 +36,8 @@ impl ApiProgress {
     pub(super) async fn wait_for(&self, step: &CancellationToken) {
         if self.can_start_offline {
             let _done_later = self.clock.timeout(STEP_TIMEOUT, step.cancelled()).await;
-        } else {
+        }
+        if !self.can_start_offline || self.claim.is_contested() {
             step.cancelled().await;
         }
     }

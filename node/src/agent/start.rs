@@ -95,7 +95,7 @@ pub(super) async fn start(
     if host.is_some() {
         local = Some(LocalPods::load(&settings, &mut objects, &events, &env).await);
     }
-    let api = ApiProgress::new(local.as_ref().is_some_and(|local| local.can_start_offline), &env);
+    let api = ApiProgress::new(local.as_ref().is_some_and(|local| local.can_start_offline), claim, &env);
     let plugins = host.is_some().then(|| Plugins { devices: devices.clone(), csi, scope: scopes.node.clone() });
     let images = Images::new(runtime.clone(), objects.accepting_stale(true), events.clone(), env.clone());
     let foreign_pods = None;
@@ -245,6 +245,24 @@ fn credential_files(config: &Config) -> Vec<PathBuf> {
     vec![config.root_dir.join("config.json"), "/var/lib/kubelet/config.json".into()]
 }
 
+/// Pods that were left running in another containerd would start a second time, on the same volumes.
+async fn check_same_runtime(config: &Config) -> Result<(), AgentError> {
+    let address = match &config.runtime {
+        RuntimeChoice::Simulated => return Ok(()),
+        RuntimeChoice::External { address } => Some(address.clone()),
+        RuntimeChoice::Private => None,
+    };
+    let Ok(Some(footprint)) = Footprint::load(&config.root_dir).await else { return Ok(()) };
+
+    let resolve = |path: PathBuf| path.canonicalize().unwrap_or(path);
+    if footprint.containerd_address.map(resolve) != address.map(resolve) && super::cache::has_pods(&config.root_dir) {
+        let message = "--containerd-address has changed, but pods were left running in the previous containerd; restore \
+                       the setting, reboot the machine, or run `quorate reset`";
+        return Err(AgentError::Part(message.to_owned()));
+    }
+    Ok(())
+}
+
 /// A handle to the runtime. A private one need not run yet.
 async fn connect_runtime(
     settings: &AgentConfig,
@@ -254,6 +272,7 @@ async fn connect_runtime(
     held: &mut Held,
 ) -> Result<Runtime, AgentError> {
     let config = &settings.node;
+    check_same_runtime(config).await?;
     let address = match &config.runtime {
         RuntimeChoice::Simulated => {
             if let Some(runtime) = &settings.simulated_machine {
