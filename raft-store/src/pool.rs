@@ -41,6 +41,7 @@ pub(crate) struct Threads {
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Job>,
+    completed: u64,
     closed: bool,
 }
 
@@ -127,6 +128,14 @@ impl Pool {
         }
     }
 
+    /// The number of completed calls, if others wait for a thread.
+    pub(crate) fn backlog_progress(&self) -> Option<u64> {
+        let Self::Threads(threads) = self else { return None };
+        let queue = threads.queue.lock();
+
+        (!queue.jobs.is_empty()).then_some(queue.completed)
+    }
+
     /// Refuse further calls; waiting ones are dropped. Calls that run where they are made have ended then.
     pub(crate) fn close(&self) {
         match self {
@@ -157,6 +166,7 @@ impl Threads {
         loop {
             if let Some(job) = queue.jobs.pop_front() {
                 parking_lot::MutexGuard::unlocked(&mut queue, job);
+                queue.completed += 1;
             } else if queue.closed {
                 return;
             } else {

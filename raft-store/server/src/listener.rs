@@ -186,7 +186,7 @@ async fn accept(listening: Listening, front: Front, unauthenticated: Unauthentic
                 let client = Client { address, ticket: unauthenticated.admit(0) };
                 let evicted = client.ticket.evicted().clone();
                 clients.spawn("client", async move {
-                    evicted.run_until_cancelled(connection(stream, tls, client, front, clock, inner)).await;
+                    evicted.run_until_cancelled(Box::pin(connection(stream, tls, client, front, clock, inner))).await;
                     drop(slot);
                 });
             }

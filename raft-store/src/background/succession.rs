@@ -29,6 +29,8 @@ use decide::{Cause, Survey, Symptoms, Voter};
 const ANSWER_MARGIN: Duration = Duration::from_millis(200);
 /// Between two surveys, since each opens connections between all members.
 const SURVEY_PAUSE: Duration = Duration::from_millis(200);
+/// After so many in a row without a successor, as in a lasting fault that all members share, the pause is longer.
+const QUICK_SURVEYS: u32 = 30;
 
 /// See the module.
 pub(crate) struct Succession {
@@ -93,11 +95,13 @@ impl Succession {
     async fn act(&self, symptoms: &Mutex<Symptoms>) {
         let elections = &self.prober.elections;
         let sampler = Sampler::new(self.leader.clock().clone());
+        let mut fruitless: u32 = 0;
 
         loop {
             sampler.next().await;
             let limits = elections.stall_limits();
             if !symptoms.lock().is_suspect(&limits) || elections.leads_in_vain() {
+                fruitless = 0;
                 continue;
             }
 
@@ -111,6 +115,10 @@ impl Succession {
                 && !quorate_env::bugs::happens("StalledLeaderStays")
             {
                 self.transfer(&cause, successor).await;
+            } else if fruitless < QUICK_SURVEYS {
+                fruitless += 1;
+            } else {
+                self.leader.clock().sleep(limits.probe()).await;
             }
         }
     }

@@ -14,6 +14,7 @@ use crate::cluster::group::Group;
 use crate::cluster::progress::{Findings, Stall, StallLimits};
 use crate::cluster::propose::Proposer;
 use crate::metrics::Metrics;
+use crate::pool::Pool;
 use crate::raft::log::{WRITER_THREAD, Writer};
 use crate::raft::machine::APPLY_THREAD;
 use wait::{Sampler, Wait};
@@ -27,6 +28,7 @@ pub(crate) struct Watchdog {
     pub(crate) group: Group,
     pub(crate) proposer: Proposer,
     pub(crate) writer: Writer,
+    pub(crate) readers: Pool,
     pub(crate) metrics: Arc<Metrics>,
     /// A simulated member has no threads or file descriptors of its own.
     pub(crate) is_simulated: bool,
@@ -37,6 +39,7 @@ pub(crate) struct Watchdog {
 struct Waits {
     log: Wait,
     apply: Wait,
+    disk_reads: Wait,
     runtime: Wait,
     file_descriptors: Wait,
     reads: Wait,
@@ -59,6 +62,7 @@ impl Watchdog {
             let stages = [
                 (Stall::Log, waits.log),
                 (Stall::Apply, waits.apply),
+                (Stall::DiskReads, waits.disk_reads),
                 (Stall::Runtime, waits.runtime),
                 (Stall::FileDescriptors, waits.file_descriptors),
             ];
@@ -103,6 +107,11 @@ impl Watchdog {
         if self.is_simulated {
             return;
         }
+
+        let backlog = self.readers.backlog_progress();
+        waits.disk_reads.observe(backlog.is_some(), backlog.unwrap_or_default(), step);
+        // Long scans of a cold disk look blocked too, so reads always get the long limit.
+        waits.disk_reads.note_busy();
 
         waits.file_descriptors.observe(process::lacks_file_descriptors(), 0, step);
         let threads = [

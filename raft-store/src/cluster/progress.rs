@@ -42,6 +42,7 @@ impl StallLimits {
 pub(crate) enum Stall {
     Log,
     Apply,
+    DiskReads,
     Runtime,
     FileDescriptors,
 }
@@ -51,6 +52,7 @@ impl Stall {
         match self {
             Self::Log => "writes to its Raft log hang; check its disk",
             Self::Apply => "it does not apply committed entries; check its disk, or restart it",
+            Self::DiskReads => "reads of its state hang; check its disk",
             Self::Runtime => "its request threads are blocked; restart it",
             Self::FileDescriptors => "it has no free file descriptors; raise its limit of open files",
         }

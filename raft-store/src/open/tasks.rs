@@ -201,6 +201,7 @@ impl Parts {
             proposer: self.proposer.clone(),
             writer: self.writer.clone(),
             metrics: self.metrics.clone(),
+            readers: disks.pool.clone(),
             is_simulated: disks.simulated,
             clock: self.clock.clone(),
         };

@@ -43,6 +43,7 @@ impl Cause {
         match self {
             Self::Stalled(Stall::Log) => "log",
             Self::Stalled(Stall::Apply) => "apply",
+            Self::Stalled(Stall::DiskReads) => "disk_reads",
             Self::Stalled(Stall::Runtime) => "runtime",
             Self::Stalled(Stall::FileDescriptors) => "file_descriptors",
             Self::Network => "network",
