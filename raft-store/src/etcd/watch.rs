@@ -149,6 +149,9 @@ impl Stream {
     }
 
     /// Why the client may no longer have its open watches. A store that cannot be read revokes nothing.
+    ///
+    /// The code is `Unavailable`: etcd's client then logs in again and resumes each watch, and loses only those that are
+    /// refused. With the refusal's own code it would give up all watches of the stream.
     async fn revocation(&self) -> Option<Status> {
         if !self.etcd.asks_users() || self.watches.is_empty() {
             return None;
@@ -162,7 +165,7 @@ impl Stream {
 
         let refusal = self.etcd.judge(&self.metadata, may_read).await.err()?;
         matches!(refusal.code(), Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument)
-            .then_some(refusal)
+            .then(|| Status::unavailable(format!("the watches must be created again: {}", refusal.message())))
     }
 
     async fn end(&self, status: Status) {

@@ -202,7 +202,7 @@ async fn users_and_roles_are_managed_by_roots_only_and_tokens_end() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_when_its_permission_is_revoked() {
+async fn a_revoked_permission_ends_a_stream_with_a_code_that_clients_retry() {
     let store = in_memory().await;
     let served = Served::on(&store).await;
     served.guard().await;
@@ -217,7 +217,8 @@ async fn a_watch_ends_when_its_permission_is_revoked() {
     let revoke = pb::AuthUserRevokeRoleRequest { name: "jane".to_owned(), role: "some".to_owned() };
     served.auth().user_revoke_role(by(&root, revoke)).await.unwrap();
     let clock = quorate_env::Clock::real();
-    assert_eq!(told(clock.timeout(std::time::Duration::from_mins(1), answers.message()).await.unwrap()), denied());
+    let end = clock.timeout(std::time::Duration::from_mins(1), answers.message()).await.unwrap();
+    assert_eq!(told(end), (Code::Unavailable, format!("the watches must be created again: {}", denied().1)));
 
     served.close().await;
     store.close().await;
