@@ -71,6 +71,15 @@ impl From<Status> for Refusal {
     }
 }
 
+/// What an outage of the token webhook makes of a token that no other authenticator knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OnOutage {
+    /// For a new request, which gets 401 as upstream.
+    Invalid,
+    /// For an open stream, which stays open.
+    Unchecked,
+}
+
 /// What a good token proves.
 #[derive(Debug, Default)]
 pub struct Proof {
@@ -160,7 +169,7 @@ impl Authenticator {
     ) -> Result<(Identity, Option<Arc<Proof>>), Refusal> {
         let (clock, metrics) = (&self.kit.env.clock, &self.kit.metrics);
         let began = clock.now();
-        let identified = self.identify(request, path, loopback).await;
+        let identified = self.identify(request, path, loopback, OnOutage::Invalid).await;
         let identified = identified.inspect_err(|_| metrics.unauthenticated.took(clock.now() - began))?;
         metrics.authenticated.took(clock.now() - began);
         bearer::remove(&mut request.headers);
@@ -170,18 +179,23 @@ impl Authenticator {
 
     /// The same without changing the request or counting an attempt, to check an open stream again.
     #[doc(hidden)]
-    pub async fn identify(
+    pub async fn revalidate(&self, request: &Parts, path: &str, loopback: &dyn Loopback) -> Result<Identity, Refusal> {
+        Ok(self.identify(request, path, loopback, OnOutage::Unchecked).await?.0)
+    }
+
+    async fn identify(
         &self,
         request: &Parts,
         path: &str,
         loopback: &dyn Loopback,
+        on_outage: OnOutage,
     ) -> Result<(Identity, Option<Arc<Proof>>), Refusal> {
         let mut reasons = Vec::new();
         if let Some(identity) = self.by_certificate(request, &mut reasons) {
             return Ok((proven(identity), None));
         }
         match bearer::token(&request.headers) {
-            Ok(Some(token)) => match self.by_token(loopback, &token).await {
+            Ok(Some(token)) => match self.by_token(loopback, &token, on_outage).await {
                 Ok(proof) => return Ok((proof.identity.clone(), Some(proof))),
                 Err(refusal) => reasons.extend(refusal.reasons()?),
             },
@@ -214,12 +228,12 @@ impl Authenticator {
         Some(known.identity)
     }
 
-    async fn by_token(&self, loopback: &dyn Loopback, token: &str) -> Result<Arc<Proof>, Refusal> {
+    async fn by_token(&self, loopback: &dyn Loopback, token: &str, on_outage: OnOutage) -> Result<Arc<Proof>, Refusal> {
         let (key, now) = (expiring::key(token), self.kit.env.clock.now());
         if let Some(proof) = self.remembered.get(&key, now) {
             return Ok(proof);
         }
-        let proof = Arc::new(self.check(loopback, token, &self.audiences).await?);
+        let proof = Arc::new(self.verify(loopback, token, &self.audiences, on_outage).await?);
         self.remembered.put(key, Arc::clone(&proof), now + REMEMBERED);
         Ok(proof)
     }
@@ -230,6 +244,16 @@ impl Authenticator {
         loopback: &'a dyn Loopback,
         token: &'a str,
         wanted: &'a [String],
+    ) -> BoxFuture<'a, Result<Proof, Refusal>> {
+        self.verify(loopback, token, wanted, OnOutage::Invalid)
+    }
+
+    fn verify<'a>(
+        &'a self,
+        loopback: &'a dyn Loopback,
+        token: &'a str,
+        wanted: &'a [String],
+        on_outage: OnOutage,
     ) -> BoxFuture<'a, Result<Proof, Refusal>> {
         async move {
             let complete = |proof: Proof| Proof { identity: proven(proof.identity), ..proof };
@@ -242,8 +266,12 @@ impl Authenticator {
                 Err(refusal) => reasons.extend(refusal.reasons()?),
             }
             if let Some(webhook) = &self.webhook {
+                let is_refused_here = reasons.len() > 1 || bootstrap_token::parse(token).is_some();
                 match webhook.identify(token, wanted, &self.audiences).await {
                     Ok(proof) => return Ok(complete(proof)),
+                    Err(Refusal::Unchecked(outage)) if is_refused_here || on_outage == OnOutage::Invalid => {
+                        reasons.push(outage.message);
+                    }
                     Err(refusal) => reasons.extend(refusal.reasons()?),
                 }
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_apiserver::access::{Access, Document, TokenWebhook};
+use quorate_apiserver::body::Body;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -149,6 +150,27 @@ async fn requests_with_the_same_new_token_share_one_review() {
     let world = asking(&remote, Duration::from_mins(10)).await;
     let verdicts = futures::future::join_all(["good", "bad", "good", "bad"].map(|token| is_good(&world, token))).await;
     assert_eq!((verdicts, remote.asked().len()), (vec![true, false, true, false], 2));
+}
+
+#[tokio::test]
+async fn a_refusal_by_the_webhook_revokes_a_stream_but_its_outage_does_not() {
+    let deleted_join_token = "abcdef.0123456789abcdef";
+    for (code, token, is_revoked) in
+        [(200_u16, "token", true), (403, "token", true), (503, "token", false), (503, deleted_join_token, true)]
+    {
+        let remote = Remote::start(move |_| {
+            std::future::ready(http::Response::builder().status(code).body(Body::full("{}")).unwrap())
+        });
+        let remote = remote.await;
+        let world = asking(&remote, Duration::ZERO).await;
+
+        let request = http::Request::get("/").header("authorization", format!("Bearer {token}"));
+        let head = request.body(()).unwrap().into_parts().0;
+        let refusal = world.server.authenticator().revalidate(&head, "/", &world.server).await.unwrap_err();
+
+        assert_eq!(refusal.reasons().is_ok(), is_revoked, "{code} for {token}");
+        assert!(!is_good(&world, token).await);
+    }
 }
 
 async fn asking(webhook: &Remote, cache_ttl: Duration) -> World {

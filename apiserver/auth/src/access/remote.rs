@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_api::status::Status;
 use quorate_apiserver_outbound::{Client, Fault};
 use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use quorate_env::Clock;
@@ -47,17 +48,22 @@ impl Remote {
 
     /// The status that it gives the review.
     pub async fn ask(&self, review: String) -> Result<Value, String> {
+        self.call(review).await.map_err(|failure| failure.message)
+    }
+
+    /// The same, where a failure has the response's status code, or 503 if there is no valid response.
+    pub(crate) async fn call(&self, review: String) -> Result<Value, Status> {
         let answer = self.clock.timeout(self.limit, self.post(review.into())).await;
-        let body = answer.map_err(|_elapsed| "context deadline exceeded")??;
-        let mut review: Map<String, Value> =
-            serde_json::from_slice(&body).map_err(|why| format!("the response is not a valid review: {why}"))?;
+        let body = answer.map_err(|_elapsed| Status::service_unavailable("context deadline exceeded"))??;
+        let mut review: Map<String, Value> = serde_json::from_slice(&body)
+            .map_err(|why| Status::service_unavailable(format!("the response is not a valid review: {why}")))?;
         let mut status = review.remove("status").unwrap_or_default();
         drop_nulls(&mut status);
         match status {
             Value::Null => Ok(Value::Object(Map::new())),
             Value::Object(_) => Ok(status),
             // serde would fill a struct from a list, and read `[true]` as a yes.
-            _ => Err("the response is not a valid review: its status is not an object".to_owned()),
+            _ => Err(Status::service_unavailable("the response is not a valid review: its status is not an object")),
         }
     }
 
@@ -70,8 +76,8 @@ impl Remote {
         self.clock.timeout(self.limit, asking).await.map_err(|_elapsed| "context deadline exceeded")?
     }
 
-    async fn post(&self, review: Bytes) -> Result<Bytes, String> {
-        let _turn = self.calls.acquire().await.map_err(|why| why.to_string())?;
+    async fn post(&self, review: Bytes) -> Result<Bytes, Status> {
+        let _turn = self.calls.acquire().await.map_err(Status::internal)?;
         let query = format!("timeout={:?}", self.limit);
         let mut pauses = self.pauses.into_iter();
         loop {
@@ -82,9 +88,7 @@ impl Remote {
             };
             match pauses.next().filter(|_| may_pass) {
                 Some(pause) => self.clock.sleep(pause).await,
-                None => {
-                    return reply.map_err(|why| why.to_string())?.success().map_err(|status| status.message.clone());
-                }
+                None => return reply.map_err(|why| Status::service_unavailable(why.to_string()))?.success(),
             }
         }
     }

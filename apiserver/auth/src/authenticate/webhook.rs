@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_env::Clock;
 use serde::Deserialize;
@@ -72,10 +73,10 @@ impl Webhook {
         })
     }
 
-    /// A webhook that names no audience means `implied`.
+    /// A webhook that names no audience means `implied`. One that cannot answer leaves the token [`Refusal::Unchecked`].
     pub(super) async fn identify(&self, token: &str, wanted: &[String], implied: &[String]) -> Result<Proof, Refusal> {
         let Answer { authenticated, user, audiences, error } =
-            self.ask(token, wanted).await.map_err(Refusal::because)?;
+            self.ask(token, wanted).await.map_err(Status::service_unavailable)?;
         let audiences = common(wanted, if audiences.is_empty() { implied } else { &audiences });
         if !authenticated || audiences.is_empty() || user.username.is_empty() {
             return Err(Refusal::Invalid(if error.is_empty() { Vec::new() } else { vec![error] }));
@@ -101,7 +102,14 @@ impl Webhook {
 
     async fn ask_anew(&self, key: Key, review: String) -> Result<Answer, String> {
         let now = self.clock.now();
-        let answer: Answer = serde_json::from_value(self.remote.ask(review).await?).map_err(|why| why.to_string())?;
+        let status = match self.remote.call(review).await {
+            Ok(status) => status,
+            Err(failure) if matches!(failure.code, 429 | 500..) => return Err(failure.message),
+            // Some webhooks refuse a token by the status code alone.
+            Err(failure) => return Ok(Answer { error: failure.message, ..Answer::default() }),
+        };
+
+        let answer: Answer = serde_json::from_value(status).map_err(|why| why.to_string())?;
         if answer.error.is_empty() {
             let known = if answer.authenticated { &self.accepted } else { &self.refused };
             known.put(key, answer.clone(), now + self.settings.cache_ttl);

@@ -2,7 +2,7 @@
 //!
 //! A task for each stream repeats authentication, impersonation and authorization, and cancels the request's [`Revoked`] at a
 //! refusal. A handler that takes that extension ends its response in order, as watches do. Any other response is broken off
-//! by [`enforce`], and an upgraded connection by its socket. A failure of the store or of an authorizer is not a refusal.
+//! by [`enforce`], and an upgraded connection by its socket. A failure of the store or of a webhook is not a refusal.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -139,8 +139,8 @@ async fn until_refused(mut call: Call, headers: HeaderMap) {
 
 async fn check(call: &mut Call) -> Result<(), Status> {
     let server = call.server.clone();
-    call.identity = match server.authenticator().identify(&call.parts, &call.info.path, &server).await {
-        Ok((identity, _proof)) => identity,
+    call.identity = match server.authenticator().revalidate(&call.parts, &call.info.path, &server).await {
+        Ok(identity) => identity,
         Err(refusal) => return Err(Status::unauthorized(&message::aggregate(&refusal.reasons()?))),
     };
     deleted_nodes::refuse(call).await?;
