@@ -99,7 +99,8 @@ impl ImagePolicy {
         }
         // So that a refused update does not wait for a dead server twice.
         request.context.progress.waited.lock().get_or_insert_default();
-        let status = self.remote.ask(review).await?;
+        // By namespace, since one controller creates the pods of all tenants.
+        let status = self.remote.ask_for(request.namespace, review).await?;
         let verdict =
             Arc::new(Verdict::deserialize(status).map_err(|why| format!("the response is not a valid review: {why}"))?);
         let lasts = if verdict.allowed { self.yes_lasts } else { self.no_lasts };

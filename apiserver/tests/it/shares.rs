@@ -3,12 +3,15 @@
 use futures::FutureExt;
 use http::{Request, Response};
 use quorate_apiserver::Identity;
+use quorate_apiserver::admission::Plugins;
 use quorate_apiserver::backup::history;
 use quorate_apiserver::body::{Body, no_body};
+use serde_json::json;
 use tower::ServiceExt;
 
+use crate::remote::{Remote, json_response};
 use crate::revocation::grant_all;
-use crate::world::World;
+use crate::world::{World, configured};
 
 async fn open(world: &World, user: Identity, path: &str) -> Response<Body> {
     world.server.in_process(user, None).oneshot(Request::get(path).body(no_body()).unwrap()).await.unwrap()
@@ -44,4 +47,41 @@ async fn a_node_has_a_bounded_number_of_feeds() {
 
     assert_eq!(feeds.pop().unwrap().status(), 200);
     assert_eq!(subscribe("n1").await.status(), 200);
+}
+
+async fn create_pod(world: &World, namespace: &str) -> u16 {
+    let pod = json!({"metadata": {"generateName": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    world.post(&format!("/api/v1/namespaces/{namespace}/pods"), &pod).await.code
+}
+
+#[tokio::test]
+async fn a_namespace_gets_half_of_the_calls_to_the_image_policy() {
+    const SHARE: usize = 128;
+    let remote = Remote::start(|asked| async move {
+        if asked.json()["spec"]["namespace"] == "a" {
+            std::future::pending::<()>().await;
+        }
+        json_response(&json!({"status": {"allowed": true}}))
+    });
+    let remote = remote.await;
+
+    let dir = tempfile::tempdir().unwrap();
+    let settings = json!({"imagePolicy": {"kubeConfigFile": remote.kubeconfig(dir.path(), "/")}});
+    let mut plugins = Plugins::choose(&["ImagePolicyWebhook".to_owned()], &[]).unwrap();
+    plugins.configure("ImagePolicyWebhook", settings).unwrap();
+
+    let world = World::with(configured(|config| config.plugins = plugins)).await;
+    world.namespace("b").await;
+    world.default_account("a").await;
+    world.default_account("b").await;
+
+    let flood = futures::future::join_all((0..2 * SHARE).map(|_| create_pod(&world, "a")));
+    let other = async {
+        world.await_field("/version", "", |_| remote.asked().len() >= SHARE).await;
+        create_pod(&world, "b").await
+    };
+    tokio::select! {
+        codes = flood => panic!("the unanswered requests ended first: {codes:?}"),
+        code = other => assert_eq!((code, remote.asked().len()), (201, SHARE + 1)),
+    }
 }

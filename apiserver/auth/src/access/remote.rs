@@ -67,8 +67,9 @@ impl Remote {
         }
     }
 
-    /// The same within the tenant's share of the calls.
-    pub(crate) async fn ask_for(&self, tenant: &str, review: String) -> Result<Value, String> {
+    /// [`Self::ask`] within the tenant's share of the calls.
+    #[doc(hidden)]
+    pub async fn ask_for(&self, tenant: &str, review: String) -> Result<Value, String> {
         let asking = async {
             let _share = self.tenant_shares.acquire(tenant).await;
             self.ask(review).await
