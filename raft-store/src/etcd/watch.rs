@@ -54,7 +54,12 @@ impl Watch for Etcd {
         let (metadata, _, requests) = request.into_parts();
         let stream = Stream { etcd: self.clone(), metadata, answers, watches: BTreeMap::new(), next_id: 0 };
         self.0.scope.spawn_until_cancelled("etcd-watches", stream.run(requests, requires_leader));
-        Ok(Response::new(futures::stream::poll_fn(move |context| answered.poll_recv(context)).boxed()))
+
+        // After a clean end, etcd's client gives up its watches instead of resuming them at another member.
+        let stopping = self.0.scope.token();
+        let stopped: Result<WatchResponse, Status> = Err(status::STOPPED.into());
+        let last = futures::stream::iter([stopped]).filter(move |_| std::future::ready(stopping.is_cancelled()));
+        Ok(Response::new(futures::stream::poll_fn(move |context| answered.poll_recv(context)).chain(last).boxed()))
     }
 }
 

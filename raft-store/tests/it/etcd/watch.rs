@@ -232,3 +232,18 @@ async fn a_long_transaction_comes_in_fragments_to_whoever_asked_for_them() {
     served.close().await;
     store.close().await;
 }
+
+#[tokio::test]
+async fn a_member_that_stops_ends_a_stream_with_a_code_that_clients_retry() {
+    let store = in_memory().await;
+    let served = Served::on(&store).await;
+    let mut answers = served.watch().watch(futures::stream::empty::<WatchRequest>()).await.unwrap().into_inner();
+
+    served.scope.cancel();
+    let end = answers.message().await.unwrap_err();
+    assert_eq!((end.code(), end.message()), (tonic::Code::Unavailable, "etcdserver: server stopped"));
+
+    drop(answers);
+    served.close().await;
+    store.close().await;
+}
