@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use quorate_chaos::{real, simulation};
-use quorate_terminal::answer;
 use quorate_scenario::command::ScenarioFlags;
+use quorate_terminal::answer;
 
 /// The simulations allocate as much as the members that they hold.
 #[global_allocator]

@@ -3,6 +3,7 @@
 //! Each member asks the others for their [`Report`], so that any of them answers the status route in full, also without a
 //! quorum, and nothing is written to the store but an event for each new finding. [`findings`] is the pure centre.
 
+mod api_ports;
 mod findings;
 pub mod metrics;
 
@@ -19,6 +20,7 @@ use quorate_apiserver::join::{MemberHooks, STATUS_PATH};
 use quorate_apiserver::pki::{Pki, client_certificate};
 use quorate_apiserver::server::Server;
 use quorate_env::{Scope, blocking};
+use quorate_raft_store::MemberId;
 use quorate_reflector::client::{Client, Resource, items, text};
 use quorate_reflector::events::{Event, Recorder, Severity};
 use serde_json::Value;
@@ -57,6 +59,8 @@ struct Monitor {
     server: Server,
     client: Client,
     pki: Arc<Pki>,
+    /// The live members that gave no report when last asked.
+    silent: watch::Sender<Vec<MemberId>>,
     config: Config,
 }
 
@@ -79,10 +83,14 @@ pub fn start(
         server: server.clone(),
         client: Client::new(client, server.env().clone()).with_timeout(ANSWER_LIMIT),
         pki: Arc::clone(pki),
+        silent: watch::Sender::default(),
         config,
     };
 
     let scope = scope.part("health");
+    let ports =
+        api_ports::run(server.storage().store().clone(), monitor.silent.subscribe(), server.env().clock.clone());
+    scope.spawn_until_cancelled("api-ports", ports);
     scope.spawn_until_cancelled("monitor", monitor.run(summaries, scope.clone()));
     summary
 }
@@ -118,12 +126,14 @@ impl Monitor {
         let status = self.server.storage().store().status();
         let others =
             status.members.iter().filter(|own| own.id != status.member && own.alive && !own.api_address.is_empty());
-        let reports = join_all(others.map(async |member| {
+        let reports = join_all(others.clone().map(async |member| {
             let report = self.ask(&member.api_address).await;
             let report = report.inspect_err(|error| tracing::debug!(member = member.name, "no report: {error:#}"));
             Some((member.name.clone(), report.ok()?))
         }));
         let mut reports: BTreeMap<String, Report> = reports.await.into_iter().flatten().collect();
+        self.silent
+            .send_replace(others.filter(|other| !reports.contains_key(&other.name)).map(|other| other.id).collect());
         let directory = self.config.data_dir.clone();
         let disk = blocking(move || nix::sys::statvfs::statvfs(&directory)).await.ok();
         let disk = disk.map(|own| [own.blocks_available(), own.blocks()].map(|count| count * own.fragment_size()));

@@ -82,9 +82,20 @@ def followers_do_not_reach_each_other(cluster):
     one.run("nft delete table ip fault")
 
 
+def leader_api_is_blocked(cluster):
+    leader, one, other = eventually("all are ready", cluster.healthy)
+    drop(leader, "tcp dport 6443")
+
+    eventually("the status names the port", lambda: f"{leader.name} is not ready: the other members cannot" in cluster.status(one))
+    eventually("the Service avoids it", lambda: endpoints(one) == {one.addresses[0], other.addresses[0]})
+    eventually("another leads", lambda: cluster.status(one).startswith((f"leader {one.name}", f"leader {other.name}")))
+    leader.run("nft delete table ip fault")
+
+
 if __name__ == "__main__":
     with lan() as (_, programs):
         members = Cluster(programs[0])
         leader_takes_no_connections(members)
         followers_do_not_reach_each_other(members)
+        leader_api_is_blocked(members)
         eventually("all are ready", members.healthy)

@@ -33,7 +33,11 @@ pub(super) async fn keep(server: &Server, client: &Client) {
         if !wanted.is_empty() && (written.as_ref() != Some(&wanted) || ticks == 0) {
             match write(client, &wanted).await {
                 Ok(()) => written = Some(wanted),
-                Err(status) => tracing::debug!(%status, "the endpoints of the API were not written"),
+                Err(status) => {
+                    // A write that timed out may still be committed.
+                    written = None;
+                    tracing::debug!(%status, "the endpoints of the API were not written");
+                }
             }
         }
         server.env().clock.sleep(PERIOD).await;

@@ -234,11 +234,13 @@ impl Holder {
             Some(lan) if self.reachability.is_isolated() => {
                 Some(format!("no other member answers ARP on {}; check its switch port and VLAN", lan.name))
             }
+            // An address that answers no ARP, as on `lo`, is no obstacle to the other members.
+            Some(_) if self.occupied_rounds > LEFTOVER_ROUNDS => Some(OCCUPIED.to_owned()),
             Some(_) => failure.map(|failure| failure.message.clone()),
         }
     }
 
-    /// Why no member may take the address. An election would not help.
+    /// Why the address is not free.
     fn conflict(&self) -> Option<String> {
         if self.occupied_rounds > LEFTOVER_ROUNDS {
             return Some(OCCUPIED.to_owned());

@@ -1,6 +1,7 @@
 //! Tests and reports a member whose work does not complete.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_env::Clock;
@@ -50,6 +51,9 @@ impl Diagnosis {
         let mut logged = None;
         loop {
             self.clock.sleep(MEET_EVERY).await;
+            let is_api_unreachable = self.members.unreachable_apis().contains(&self.members.own().id);
+            self.prober.elections.progress.is_api_unreachable.store(is_api_unreachable, Ordering::Relaxed);
+
             let problem = self.readiness.problem();
             match problem {
                 _ if problem == logged => {}

@@ -31,6 +31,8 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(200);
 const SURVEY_PAUSE: Duration = Duration::from_millis(200);
 /// After so many in a row without a successor, as in a lasting fault that all members share, the pause is longer.
 const QUICK_SURVEYS: u32 = 30;
+/// Before that, a member may still report the outage that the election has ended.
+const HANDSHAKES_CURRENT_AFTER: Duration = Duration::from_secs(4);
 
 /// See the module.
 pub(crate) struct Succession {
@@ -77,6 +79,11 @@ impl Succession {
 
             let mut unserved = elections.unserved.lock().clone();
             unserved.extend(findings.is_unserved.then_some(self.group.id));
+            if in_office >= HANDSHAKES_CURRENT_AFTER {
+                // Earlier releases report only that they are not ready.
+                let earlier = self.group.members.alive().into_iter().filter(|member| member.problem.is_empty());
+                unserved.extend(earlier.filter(|member| member.unready).map(|member| member.id));
+            }
             any_unserved.observe(raft.membership_config.voter_ids().any(|voter| unserved.contains(&voter)), 0, step);
             most_unserved.observe(!is_quorum(&raft.membership_config, |voter| !unserved.contains(&voter)), 0, step);
 
@@ -87,7 +94,7 @@ impl Succession {
                 replication: replication.total(),
                 any_unserved: any_unserved.total(),
                 most_unserved: most_unserved.total(),
-                declined: elections.progress.declined.lock().clone(),
+                declined: elections.progress.reason_to_decline(),
             };
         }
     }
@@ -96,6 +103,7 @@ impl Succession {
         let elections = &self.prober.elections;
         let sampler = Sampler::new(self.leader.clock().clone());
         let mut fruitless: u32 = 0;
+        let mut shared_fault_until = Duration::ZERO;
 
         loop {
             sampler.next().await;
@@ -106,8 +114,12 @@ impl Succession {
             }
 
             let survey = self.survey(&limits).await;
+            if !survey.any_could_commit() {
+                shared_fault_until = symptoms.lock().in_office;
+            }
+
             // The symptoms may reach their limit just after the probes have ended.
-            let decision = |survey: &Survey| survey.decide(&symptoms.lock(), &limits);
+            let decision = |survey: &Survey| survey.decide(&symptoms.lock().since(shared_fault_until), &limits);
             if decision(&survey).is_none() {
                 self.leader.clock().sleep(SURVEY_PAUSE).await;
             }

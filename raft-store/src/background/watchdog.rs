@@ -74,7 +74,7 @@ impl Watchdog {
                 // Members do not recover from a shared fault at the same instant.
                 suspect_until = now + limits.suspect;
             }
-            if progress.take_failure() || stall.is_some() || progress.declined.lock().is_some() {
+            if progress.take_failure() || stall.is_some() || progress.reason_to_decline().is_some() {
                 avoided_until = now + AVOID_FOR;
             }
 

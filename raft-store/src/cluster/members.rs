@@ -96,6 +96,18 @@ impl Members {
         met.values().filter(|met| self.is_alive(met)).map(|met| met.member.clone()).collect()
     }
 
+    /// The live members whose API port no other can reach. None if that holds for all, as where a firewall admits only clients.
+    pub(crate) fn unreachable_apis(&self) -> Vec<MemberId> {
+        let mut serving = self.alive();
+        serving.push(self.own());
+        serving.retain(|member| !member.api_address.is_empty());
+
+        let is_unreachable =
+            |id: &MemberId| serving.iter().all(|other| other.id == *id || other.unreachable_apis.contains(id));
+        let unreachable: Vec<MemberId> = serving.iter().map(|member| member.id).filter(is_unreachable).collect();
+        if unreachable.len() < serving.len() { unreachable } else { Vec::new() }
+    }
+
     /// Removed members are not heard of again.
     pub(crate) fn keep(&self, belongs: impl Fn(MemberId) -> bool) {
         self.met.lock().retain(|id, _| belongs(*id));

@@ -14,6 +14,7 @@ pub(crate) const STALL_LIMIT: Duration = Duration::from_millis(1500);
 const UNEXPLAINED_LIMIT: Duration = Duration::from_secs(10);
 /// Well below [`StallLimits::suspect`].
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const API_UNREACHABLE: &str = "the other members cannot connect to its API; check its firewall and its link";
 
 /// How long work may wait without any of it completing.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +112,7 @@ pub(crate) struct Progress {
     pub(crate) findings: Mutex<Findings>,
     /// Why the store's user wants another member to lead.
     pub(crate) declined: Mutex<Option<String>>,
+    pub(crate) is_api_unreachable: AtomicBool,
     /// Lets a simulation block the proposer.
     pub(crate) runtime_pause: Pause,
     ticks: AtomicU64,
@@ -121,6 +123,12 @@ pub(crate) struct Progress {
 impl Progress {
     pub(crate) fn findings(&self) -> Findings {
         *self.findings.lock()
+    }
+
+    /// Why this member could commit, but would serve clients badly as the leader.
+    pub(crate) fn reason_to_decline(&self) -> Option<String> {
+        let api = || self.is_api_unreachable.load(Ordering::Relaxed).then(|| API_UNREACHABLE.to_owned());
+        self.declined.lock().clone().or_else(api)
     }
 
     /// Shows that the calling task is polled. Never returns.

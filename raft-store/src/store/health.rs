@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Store;
 use crate::cluster::peer::proto;
+use crate::cluster::progress::API_UNREACHABLE;
 use crate::status::{MemberId, VirtualIpReport};
 
 impl Store {
@@ -51,6 +52,12 @@ impl Store {
         broken_paths(&self.live_members()).into_iter().filter(|path| path.from == name).map(|path| path.to).collect()
     }
 
+    /// Names the live members whose API port accepts no connection from this one.
+    #[doc(hidden)]
+    pub fn report_unreachable_apis(&self, members: Vec<MemberId>) {
+        self.0.members.update_own(|own| own.unreachable_apis = members);
+    }
+
     /// Whether this member leads, a quorum answers it, and it serves requests.
     #[doc(hidden)]
     pub fn is_serving_leader(&self) -> bool {
@@ -89,7 +96,12 @@ impl Store {
         members.push(own);
         members.sort_by(|one, other| one.name.cmp(&other.name));
 
+        let unreachable_apis = self.0.members.unreachable_apis();
         for member in &mut members {
+            if !member.unready && unreachable_apis.contains(&member.id) {
+                member.unready = true;
+                API_UNREACHABLE.clone_into(&mut member.problem);
+            }
             let is_outdated = |to: MemberId| [member.id, to].into_iter().any(|id| self.0.members.has_just_returned(id));
             member.unreachable.retain(|to| !is_outdated(*to));
         }
@@ -125,7 +137,7 @@ impl std::fmt::Display for BrokenPath {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { from, to, address, is_partial } = self;
         if *is_partial {
-            write!(f, "new connections or large packets from {from} to {to} at {address} fail (check the MTU)")
+            write!(f, "new connections or large packets between {from} and {to} at {address} fail (check the MTU)")
         } else {
             write!(f, "connections from {from} to {to} at {address} fail (check firewalls and routes)")
         }

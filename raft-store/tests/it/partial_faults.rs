@@ -66,7 +66,7 @@ async fn a_leader_with_a_partial_fault_is_replaced_and_the_cause_is_named() {
         let cause = match fault {
             PartialFault::Inbound => format!("; connections from {name} to {leader} at {leader}:2380 fail"),
             PartialFault::Outbound => format!("; connections from {leader} to {name} at {name}:2380 fail"),
-            PartialFault::LargeMessages => format!("large packets from {leader} to {name}"),
+            PartialFault::LargeMessages => format!("large packets between {leader} and {name}"),
             PartialFault::BlockedRuntime => "request threads are blocked".to_owned(),
             PartialFault::HungApply => "does not apply".to_owned(),
         };

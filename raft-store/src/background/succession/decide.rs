@@ -9,6 +9,8 @@ use crate::status::MemberId;
 
 /// A fault that begins so soon after an election may come with the office, and would follow it from member to member.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// Without a known cause, an avoided member is tried after so many times the limit. One with a slow disk is always avoided.
+const LAST_RESORT_FACTOR: u32 = 3;
 
 /// What the leader sees by itself. Except for `in_office`, each duration is a time without progress.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +26,17 @@ pub(super) struct Symptoms {
 }
 
 impl Symptoms {
+    /// Leaves out how long others had waited at `in_office`. After a shared fault, probes pass before old connections resume.
+    pub(super) fn since(&self, in_office: Duration) -> Self {
+        let longest = self.in_office.saturating_sub(in_office);
+        Self {
+            replication: self.replication.min(longest),
+            any_unserved: self.any_unserved.min(longest),
+            most_unserved: self.most_unserved.min(longest),
+            ..self.clone()
+        }
+    }
+
     pub(super) fn is_suspect(&self, limits: &StallLimits) -> bool {
         self.local.max(self.replication) >= limits.suspect || !self.any_unserved.is_zero() || self.declined.is_some()
     }
@@ -82,7 +95,9 @@ impl Survey {
         let cause = self.cause(symptoms, limits)?;
         let accepts_avoided = match cause {
             Cause::Network => true,
-            Cause::Unexplained => false,
+            Cause::Unexplained => {
+                symptoms.replication.max(symptoms.most_unserved) >= limits.unexplained * LAST_RESORT_FACTOR
+            }
             Cause::Declined(_) => symptoms.in_office >= SETTLED_AFTER,
             Cause::Stalled(_) => {
                 let sound_for = symptoms.in_office.checked_sub(symptoms.local);
@@ -120,6 +135,10 @@ impl Survey {
         } else {
             symptoms.declined.clone().map(Cause::Declined)
         }
+    }
+
+    pub(super) fn any_could_commit(&self) -> bool {
+        self.voters.keys().any(|voter| self.could_commit(*voter))
     }
 
     /// Whether a quorum with working logs exchanges probes with `leader`, in both directions.
@@ -193,6 +212,14 @@ mod tests {
         assert_eq!(successor(&waiting(9), one_cut_off), None);
         assert_eq!(successor(&waiting(10), |_, _| ()), Some(3));
         assert_eq!(successor(&waiting(10), |_, fitness| fitness.avoided = true), None);
+        assert_eq!(successor(&waiting(30), |_, fitness| fitness.avoided = true), Some(3));
+    }
+
+    #[test]
+    fn the_time_of_a_shared_fault_does_not_count_against_the_leader() {
+        let symptoms = Symptoms { in_office: 60 * SECOND, replication: 20 * SECOND, ..Symptoms::default() };
+        assert_eq!(successor(&symptoms.since(59 * SECOND), |_, _| ()), None);
+        assert_eq!(successor(&symptoms.since(50 * SECOND), |_, _| ()), Some(3));
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! TCP connections to other members that report their end, and the dial that tells whether a member's process is gone.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_env::Clock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -14,19 +18,40 @@ use tokio::sync::broadcast;
 const LINGER: Duration = Duration::from_millis(50);
 const PROBES: u32 = 3;
 
+/// Where the open connections lead, by the address that was dialled. Further ones go there too, so that probes and the link
+/// to a new leader work while DNS is down.
+pub(super) type Resolved = Arc<Mutex<BTreeMap<String, Weak<SocketAddr>>>>;
+
 /// A connection that sends its address to `closed` when it is dropped.
 #[derive(Debug)]
 pub(super) struct Watched {
     stream: TcpStream,
+    _peer: Arc<SocketAddr>,
     address: String,
     closed: broadcast::Sender<String>,
 }
 
 impl Watched {
-    pub(super) async fn connect(address: String, closed: broadcast::Sender<String>) -> io::Result<Self> {
-        let stream = TcpStream::connect(&address).await?;
+    pub(super) async fn connect(
+        address: String,
+        resolved: Resolved,
+        closed: broadcast::Sender<String>,
+    ) -> io::Result<Self> {
+        let known = resolved.lock().get(&address).and_then(Weak::upgrade).map(|peer| *peer);
+        let stream = match known {
+            Some(peer) => TcpStream::connect(peer).await?,
+            None => TcpStream::connect(&address).await?,
+        };
         stream.set_nodelay(true)?;
-        Ok(Self { stream, address, closed })
+
+        let reached = stream.peer_addr()?;
+        let mut resolved = resolved.lock();
+        let shared = resolved.get(&address).and_then(Weak::upgrade).filter(|peer| **peer == reached);
+        let peer = shared.unwrap_or_else(|| Arc::new(reached));
+        resolved.retain(|_, peer| peer.strong_count() > 0);
+        resolved.insert(address.clone(), Arc::downgrade(&peer));
+
+        Ok(Self { stream, _peer: peer, address, closed })
     }
 }
 
@@ -94,6 +119,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn a_name_is_resolved_again_only_after_its_last_connection() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer = Arc::new(listener.local_addr().unwrap());
+        let resolved = Resolved::default();
+        resolved.lock().insert("unresolvable".to_owned(), Arc::downgrade(&peer));
+        let connect = || Watched::connect("unresolvable".to_owned(), resolved.clone(), broadcast::Sender::new(1));
+
+        let first = connect().await.unwrap();
+        drop(peer);
+        connect().await.unwrap();
+
+        drop(first);
+        connect().await.unwrap_err();
+    }
+
+    #[tokio::test]
     async fn only_a_port_without_a_listener_refuses() {
         let (clock, limit) = (Clock::real(), Duration::from_secs(30));
         let socket = TcpSocket::new_v4().unwrap();
@@ -104,7 +145,7 @@ mod tests {
         assert!(!is_refused(&address, limit, &clock).await);
 
         let (closed, mut reported) = broadcast::channel(1);
-        drop(Watched::connect(address.clone(), closed).await.unwrap());
+        drop(Watched::connect(address.clone(), Resolved::default(), closed).await.unwrap());
         assert_eq!(reported.try_recv().unwrap(), address);
     }
 }

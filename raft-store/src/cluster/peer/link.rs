@@ -17,7 +17,7 @@ use tokio::sync::broadcast;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
-use super::dial::{self, Watched};
+use super::dial::{self, Resolved, Watched};
 use super::proto;
 use super::proto::peer_client::PeerClient;
 use super::simulated::{SimulatedNetwork, Trip};
@@ -134,6 +134,7 @@ pub(crate) struct Links {
     kept: Arc<Mutex<BTreeMap<(String, Purpose), Link>>>,
     /// The address of each connection that has ended.
     closed: broadcast::Sender<String>,
+    resolved: Resolved,
     timing: Arc<Timing>,
     clock: Clock,
 }
@@ -145,7 +146,16 @@ impl Links {
             Network::Simulated(network) => network.closed_at(own_address),
         };
         let own_address = own_address.to_owned();
-        Self { network, tls, own_address, kept: Arc::default(), closed, timing: Arc::default(), clock }
+        Self {
+            network,
+            tls,
+            own_address,
+            kept: Arc::default(),
+            closed,
+            resolved: Resolved::default(),
+            timing: Arc::default(),
+            clock,
+        }
     }
 
     pub(crate) fn timing(&self) -> &Arc<Timing> {
@@ -206,9 +216,10 @@ impl Links {
             .keep_alive_while_idle(true);
         let (address, closed) = (address.to_owned(), self.closed.clone());
         let (timing, clock, dialled) = (self.timing.clone(), self.clock.clone(), address.clone());
+        let resolved = self.resolved.clone();
         let connect = move || -> BoxFuture<'static, std::io::Result<Watched>> {
             let (limit, clock) = (timing.stretch(CONNECT_TIMEOUT), clock.clone());
-            let connecting = Watched::connect(dialled.clone(), closed.clone());
+            let connecting = Watched::connect(dialled.clone(), resolved.clone(), closed.clone());
             Box::pin(async move { clock.timeout(limit, connecting).await.map_err(std::io::Error::other)? })
         };
         let Some(tls) = self.tls.clone() else {

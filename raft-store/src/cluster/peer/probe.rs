@@ -56,7 +56,7 @@ impl Prober {
             can_lead: !findings.is_suspect && !is_disabled,
             can_append: !findings.log_is_suspect,
             avoided: findings.is_avoided,
-            declines: self.elections.progress.declined.lock().is_some(),
+            declines: self.elections.progress.reason_to_decline().is_some(),
         }
     }
 }
