@@ -18,6 +18,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod password;
+mod shares;
 mod snapshot;
 pub(crate) mod status;
 mod token;
@@ -44,6 +45,8 @@ use crate::store::Store;
 pub use alarms::alarms;
 use proto::etcdserverpb as pb;
 use proto::quorate::etcd::v1 as command;
+#[doc(hidden)]
+pub use shares::{Share, Shares};
 use token::Tokens;
 pub use unary::Unary;
 
@@ -105,6 +108,8 @@ struct Inner {
     tokens: Tokens,
     /// Turns to hash a password.
     hashing: Arc<Semaphore>,
+    /// Watches and their streams, by user.
+    watches: Shares,
     /// Owns the tasks of streams.
     scope: Scope,
 }
@@ -113,7 +118,7 @@ impl Etcd {
     pub fn new(store: Store, options: Options, random: Random, scope: Scope) -> Self {
         let tokens = Tokens::new(store.0.clock.clone(), options.auth_token_ttl);
         let hashing = Arc::new(Semaphore::new(auth::HASHES_AT_ONCE));
-        Self(Arc::new(Inner { store, options, random, tokens, hashing, scope }), None)
+        Self(Arc::new(Inner { store, options, random, tokens, hashing, watches: Shares::default(), scope }), None)
     }
 
     /// The same for one client that has shown who it is, which counts wherever it gives no token.

@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use quorate_env::unauthenticated::{Ticket, Unauthenticated};
 use quorate_env::{Clock, Scope, blocking};
+use quorate_raft_store::etcd::Shares;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -28,6 +29,9 @@ use crate::{Front, Url};
 
 /// More connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 16_384;
+/// The last so many are kept for addresses that have few.
+const RESERVED_CONNECTIONS: usize = 1024;
+const FEW_CONNECTIONS: usize = 128;
 /// For connections that have neither shown a certificate nor sent a request; beyond it the oldest are closed.
 const UNAUTHENTICATED_BYTES: usize = 64 << 20;
 /// The longest head of HTTP/1.1, and what such a connection is charged for it.
@@ -159,13 +163,16 @@ pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scop
 async fn accept(listening: Listening, front: Front, unauthenticated: Unauthenticated, clock: Clock, scope: Scope) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let clients = scope.part("clients");
+    let shares = Shares::default();
     let mut logged = None;
     loop {
-        if slots.available_permits() == 0 && logged.is_none_or(|last| clock.now() >= last + LOG_INTERVAL) {
+        if slots.available_permits() <= RESERVED_CONNECTIONS
+            && logged.is_none_or(|last| clock.now() >= last + LOG_INTERVAL)
+        {
             logged = Some(clock.now());
             tracing::warn!(
                 limit = MAX_CONNECTIONS,
-                "a client port is at its limit of connections; further clients wait"
+                "a client port is near its limit of connections; addresses that have many get no more"
             );
         }
         let next = async {
@@ -181,12 +188,16 @@ async fn accept(listening: Listening, front: Front, unauthenticated: Unauthentic
         };
         match accepted {
             Ok((stream, address)) => {
+                let limit = if slots.available_permits() < RESERVED_CONNECTIONS { FEW_CONNECTIONS } else { usize::MAX };
+                let Some(share) = shares.take(address.ip().to_string(), limit) else { continue };
+
                 let (front, clock, inner) = (front.clone(), clock.clone(), clients.clone());
                 let tls = listening.tls.clone();
                 let client = Client { address, ticket: unauthenticated.admit(0) };
                 let evicted = client.ticket.evicted().clone();
                 clients.spawn("client", async move {
                     evicted.run_until_cancelled(Box::pin(connection(stream, tls, client, front, clock, inner))).await;
+                    drop(share);
                     drop(slot);
                 });
             }

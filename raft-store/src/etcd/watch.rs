@@ -34,6 +34,8 @@ use one::{Control, One};
 const QUEUED_ANSWERS: usize = 64;
 /// Watches on one stream.
 const MAX_WATCHES: usize = 10_000;
+/// Watches and their streams together. Without authentication there are no users to protect from each other.
+const MAX_WATCHES_OF_USER: usize = 100_000;
 /// Between two looks at whether there is still a leader, for streams that require one.
 const LOOK_FOR_LEADER: Duration = Duration::from_secs(1);
 /// Between two checks of a stream's credentials and permissions. Each counts as a use of its token.
@@ -52,7 +54,10 @@ impl Watch for Etcd {
         self.named().await;
         let (answers, mut answered) = mpsc::channel(QUEUED_ANSWERS);
         let (metadata, _, requests) = request.into_parts();
-        let stream = Stream { etcd: self.clone(), metadata, answers, watches: BTreeMap::new(), next_id: 0 };
+        // An invalid token is refused with the first watch, where clients expect it.
+        let share = self.watch_share(self.asker(&metadata).await.unwrap_or_default())?;
+        let stream =
+            Stream { etcd: self.clone(), _share: share, metadata, answers, watches: BTreeMap::new(), next_id: 0 };
         self.0.scope.spawn_until_cancelled("etcd-watches", stream.run(requests, requires_leader));
 
         // After a clean end, etcd's client gives up its watches instead of resuming them at another member.
@@ -63,9 +68,19 @@ impl Watch for Etcd {
     }
 }
 
+impl Etcd {
+    fn watch_share(&self, user: String) -> Result<super::Share, Status> {
+        let limit = if self.asks_users() { MAX_WATCHES_OF_USER } else { usize::MAX };
+        let refusal = || format!("quorate: a user has at most {limit} watches and streams on a member; cancel some");
+
+        self.0.watches.take(user, limit).ok_or_else(|| Status::resource_exhausted(refusal()))
+    }
+}
+
 /// One stream's watches, by their numbers. Dropping a control ends its watch.
 struct Stream {
     etcd: Etcd,
+    _share: super::Share,
     /// Says who asks.
     metadata: MetadataMap,
     answers: Answers,
@@ -77,6 +92,7 @@ struct OpenWatch {
     control: mpsc::Sender<Control>,
     /// The key and the range's end, as requested.
     keys: [Bytes; 2],
+    _share: super::Share,
 }
 
 /// Why a watch was not made.
@@ -194,10 +210,12 @@ impl Stream {
             return self.send(answers::refused(self.etcd.header(head), status::EMPTY_RANGE.to_owned())).await;
         }
         let judge = move |_: &dyn View, rights: &Rights| Ok(rights.read(&key, &range_end)?);
-        if let Err(refused) = self.etcd.judge(&self.metadata, judge).await {
-            let reason = status::as_text(&refused);
-            return self.send(answers::refused(self.etcd.header(head), reason)).await;
-        }
+        let share = match self.etcd.judge(&self.metadata, judge).await.and_then(|user| self.etcd.watch_share(user)) {
+            Ok(share) => share,
+            Err(refused) => {
+                return self.send(answers::refused(self.etcd.header(head), status::as_text(&refused))).await;
+            }
+        };
         let keys = [request.key.clone(), request.range_end.clone()];
         let made = match self.number(request.watch_id) {
             Ok(id) => self.make(id, request, head).await.map(|watch| (id, watch)),
@@ -207,7 +225,7 @@ impl Stream {
             Ok((id, watch)) => {
                 self.send(answers::created(self.etcd.header(head), id)).await?;
                 let (control, controlled) = mpsc::channel(1);
-                self.watches.insert(id, OpenWatch { control, keys });
+                self.watches.insert(id, OpenWatch { control, keys, _share: share });
                 let run = watch.run(controlled, self.answers.clone());
                 self.etcd.0.scope.spawn_until_cancelled("etcd-watch", run);
                 Ok(())
