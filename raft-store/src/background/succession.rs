@@ -108,7 +108,7 @@ impl Succession {
         loop {
             sampler.next().await;
             let limits = elections.stall_limits();
-            if !symptoms.lock().is_suspect(&limits) || elections.leads_in_vain() {
+            if !symptoms.lock().is_suspect(&limits) || !elections.leads_with_quorum() {
                 fruitless = 0;
                 continue;
             }
