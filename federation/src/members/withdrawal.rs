@@ -139,7 +139,8 @@ async fn withdraw(members: &Registry, former: &Former, member: &Client, account:
     let id = former.id.as_str();
     let mut unreported = account.as_ref().filter(|account| account.is_in_use);
     let mut must_revoke = unreported.is_some();
-    let (clock, name) = (&member.env().clock, former.name.as_str());
+    let clock = &member.env().clock;
+    let name = former.name.as_str();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, member.env().random.clone());
     let deadline = members.now() + GIVE_UP_AFTER;
     let has_rejoined = || members.0.claims.lock().contains_key(id);

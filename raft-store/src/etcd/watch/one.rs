@@ -28,6 +28,8 @@ pub(super) struct Held {
     pub(super) served: Served,
     /// The greatest revision that the client was told.
     pub(super) told: i64,
+    /// The revision that the client had when it created the watch.
+    pub(super) after: i64,
     #[expect(dead_code, reason = "dropped to let the watch go on")]
     hold: oneshot::Sender<Infallible>,
 }
@@ -38,6 +40,7 @@ pub(super) struct One {
     id: i64,
     shape: Shape,
     notifies: bool,
+    after: i64,
     /// Or the revision that it would have to begin at, because what is before has been compacted.
     source: Result<Watcher, i64>,
 }
@@ -51,12 +54,12 @@ impl One {
             previous: request.prev_kv,
             fragments: request.fragment,
         };
-        Self { etcd, id, shape, notifies: request.progress_notify, source }
+        Self { etcd, id, shape, notifies: request.progress_notify, after: request.start_revision - 1, source }
     }
 
     /// Until it is ended, its stream is gone, or history is.
     pub(super) async fn run(self, mut controlled: mpsc::Receiver<Control>, out: Answers) {
-        let Self { etcd, id, shape, notifies, source } = self;
+        let Self { etcd, id, shape, notifies, after, source } = self;
         let mut watcher = match source {
             Ok(watcher) => watcher,
             Err(floor) => {
@@ -75,7 +78,7 @@ impl One {
                 control = controlled.recv(), if !owes_events => match control {
                     Some(Control::Hold(answer)) => {
                         let (hold, held) = oneshot::channel();
-                        let is_held = watcher.served().map(|served| Held { served, told, hold });
+                        let is_held = watcher.served().map(|served| Held { served, told, after, hold });
                         if answer.send(is_held).is_ok() {
                             held.await.ok();
                             owes_events = watcher.served().is_some_and(|served| served.has_more());
@@ -106,7 +109,7 @@ impl One {
                 }
                 () = clock.sleep_until(notify_at), if notifies => {
                     notify_at = clock.now() + every;
-                    let Some(served) = watcher.served() else { continue };
+                    let Some(served) = watcher.served().filter(|_| after <= etcd.head()) else { continue };
                     told = through(&etcd, &served);
                     if out.send(Ok(answers::progress(etcd.header(told), id))).await.is_err() {
                         return;

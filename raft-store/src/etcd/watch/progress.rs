@@ -35,7 +35,12 @@ pub(super) async fn tell(etcd: Etcd, watches: Vec<Watch>, out: Answers) {
             clock.sleep(LOOK_AGAIN).await;
             continue;
         }
-        let told = held.iter().map(|(_, one)| one.told).fold(asked, i64::max);
+        // A client that resumes at a lagging member would be set back, and repeat events. etcd ignores the request too.
+        if held.iter().any(|(_, one)| one.after > etcd.head()) {
+            return;
+        }
+
+        let told = held.iter().map(|(_, one)| one.told.max(one.after)).fold(asked, i64::max);
         let behind = held.extract_if(.., |(_, one)| through(&etcd, &one.served) < told);
         others.extend(behind.map(|(watch, _)| watch));
         if others.is_empty() {

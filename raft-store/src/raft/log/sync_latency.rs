@@ -74,9 +74,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_a_stall_depends_on_what_is_usual() {
         let start = quorate_env::Clock::real().now();
-        for (usual, patience) in [(MS, 1000 * MS), (100 * MS, 2000 * MS), (900 * MS, 5000 * MS)] {
+        for (usual, expected) in [(MS, 1000 * MS), (100 * MS, 2000 * MS), (900 * MS, 5000 * MS)] {
             let limit = used_to(usual, start).limit();
-            assert!((patience * 9 / 10..patience * 11 / 10).contains(&limit), "{usual:?}");
+            assert!((expected * 9 / 10..expected * 11 / 10).contains(&limit), "{usual:?}");
         }
     }
 

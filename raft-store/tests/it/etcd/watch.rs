@@ -193,6 +193,23 @@ async fn progress_is_told_when_asked_and_behind_all_events() {
 }
 
 #[tokio::test]
+async fn progress_never_sets_back_a_watch_that_is_ahead_of_its_member() {
+    let store = in_memory().await;
+    let options = Options { watch_progress_notify_interval: Duration::from_millis(1), ..Options::default() };
+    let served = Served::with(&store, options).await;
+    let mut watching = Watching::on(&served).await;
+    watching.create(WatchCreateRequest { progress_notify: true, ..from("z", 21) }).await;
+
+    while served.put("a", "x").await < 20 {
+        watching.ask(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
+    }
+    assert_eq!(watching.next().await.header.unwrap().revision, 20);
+
+    served.close().await;
+    store.close().await;
+}
+
+#[tokio::test]
 async fn a_quiet_watch_is_told_its_progress_again_and_again() {
     let store = in_memory().await;
     let options = Options { watch_progress_notify_interval: Duration::from_millis(20), ..Options::default() };
