@@ -91,10 +91,7 @@ pub(super) async fn start(
             .with_shutdown(held.is_shutting_down.subscribe())
             .with_claim(claim.clone());
 
-    let mut local = None;
-    if host.is_some() {
-        local = Some(LocalPods::load(&settings, &mut objects, &events, &env).await);
-    }
+    let local = if host.is_some() { Some(LocalPods::load(&settings, &mut objects, &events, &env).await) } else { None };
     let api = ApiProgress::new(local.as_ref().is_some_and(|local| local.can_start_offline), claim, &env);
     let plugins = host.is_some().then(|| Plugins { devices: devices.clone(), csi, scope: scopes.node.clone() });
     let images = Images::new(runtime.clone(), objects.accepting_stale(true), events.clone(), env.clone());

@@ -50,14 +50,15 @@ mod tests {
     fn a_client_at_its_limit_leaves_the_others_theirs() {
         let shares = Shares::default();
         let take = |client: &str| shares.take(client.to_owned(), 2);
-        let mut held = vec![take("a").unwrap(), take("a").unwrap()];
+        let first = take("a").unwrap();
+        let second = take("a").unwrap();
         assert!(take("a").is_none());
         assert!(take("b").is_some());
 
-        held.pop();
+        drop(first);
         assert!(take("a").is_some());
 
-        held.clear();
+        drop(second);
         assert!(shares.0.lock().is_empty());
     }
 }
