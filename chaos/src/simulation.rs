@@ -65,8 +65,8 @@ const TRIPS_OF_WORK: u32 = 60;
 /// Where the faults left clients too little time for the checks, they work on for at most so many seconds.
 const SECONDS_OF_EXTRA_WORK: u32 = 10;
 
-/// A run takes less than a second; one that takes longer than this stands still.
-const SEED_LIMIT: Duration = Duration::from_secs(30);
+/// Only catches a run that hangs. The longest need 3 s of CPU, of which a low priority on a busy machine gets little.
+const SEED_LIMIT: Duration = Duration::from_mins(5);
 
 fn subject() -> Subject {
     let partial = partial::FAULTS.map(|(fault, _)| fault.to_string());
