@@ -132,6 +132,15 @@ impl Group {
         let leaders = self.hosts.iter().enumerate().filter_map(|(number, host)| Some((term(host)?, number)));
         leaders.max().map(|(_, number)| number)
     }
+
+    /// How far late heartbeats and distance have raised the longest election timeout above its default.
+    pub(super) fn extra_election_timeout(&self) -> Duration {
+        let timings = |host: &Host| Some(host.machine.try_lock().ok()?.running.as_ref()?.store.timings());
+        let longest = self.hosts.iter().filter_map(timings).flatten().map(|(_, timing)| timing.election_timeout).max();
+
+        let default = Timers::default();
+        longest.unwrap_or_default().saturating_sub(default.election_min + default.election_max)
+    }
 }
 
 impl Host {

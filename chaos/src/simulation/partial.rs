@@ -58,12 +58,13 @@ impl PartialNemesis<'_> {
     /// Runs while no other fault is active. One time in three a second fault follows, usually of the new leader.
     pub(super) async fn check_liveness(&self) -> Result<(), String> {
         let commit = self.plan.commit_time();
-        let bound = BOUND + commit * BOUND_COMMITS;
         let timeout = WRITE_TIMEOUT + commit * WRITE_TIMEOUT_COMMITS;
         let rounds = if self.random.below(3) == 0 { 2 } else { 1 };
 
         for _ in 0..rounds {
             self.recorder.clock().sleep(SETTLE).await;
+            // The faults before can have lengthened the timers, for up to a minute.
+            let bound = BOUND + commit * BOUND_COMMITS + self.group.extra_election_timeout();
             let target = self.target();
             let host = &self.group.hosts[target];
 
