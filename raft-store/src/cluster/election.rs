@@ -104,6 +104,10 @@ impl Elections {
         self.timing.limits(&self.timers, leader)
     }
 
+    pub(crate) fn is_purged(&self, index: u64) -> bool {
+        index < self.log.first()
+    }
+
     pub(crate) fn stall_limits(&self) -> StallLimits {
         StallLimits::new(self.timing.stretch(STALL_LIMIT.max(self.timers.election())))
     }

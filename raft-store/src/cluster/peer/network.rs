@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -156,7 +157,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             // Oldest first, and bounded by the stream's flow control.
             let unanswered = Arc::new(Mutex::new(VecDeque::new()));
             let sending = unanswered.clone();
+            let behind_the_log = Arc::new(AtomicU32::new(0));
+            let counting = behind_the_log.clone();
             let append = move |request: AppendEntriesRequest<TypeConfig>| {
+                let next = request.prev_log_id.map_or(0, |previous| previous.index + 1);
+                if request.entries.is_empty() && elections.is_purged(next) {
+                    counting.fetch_add(1, Ordering::Relaxed);
+                }
                 sending.lock().push_back(elections.confirmations.sending(request.vote.leader_id));
                 let request = elections.complete(convert::append(request, admission.stamp(target)));
                 sent_bytes.inc_by(request.encoded_len() as u64);
@@ -176,6 +183,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             let answers = answers.map_err(|failure| self.error(failure, RPCTypes::AppendEntries))?;
             let this = &*self;
             let read = move |answer: Result<proto::AppendResponse, Failure>| {
+                // One such request announces a commit. More mean that openraft has resumed a stream from before a checkpoint,
+                // which sends no entry for ever unless it fails.
+                if behind_the_log.load(Ordering::Relaxed) > 1 {
+                    let failure = Failure::Broken("the next entries of this stream were purged".to_owned());
+                    return Err(this.error(failure, RPCTypes::AppendEntries));
+                }
+
                 let answer = answer.map_err(|failure| this.error(failure, RPCTypes::AppendEntries))?;
                 let answer = convert::read_appended(answer).map_err(malformed)?;
                 let sent = unanswered.lock().pop_front();
