@@ -174,7 +174,8 @@ impl Taken {
         limits.into_iter().find_map(|(name, capacity)| {
             let others = self.shares.iter().filter(|(other, _)| *other != uid);
             let used = others.fold(0, |sum: i64, (_, share)| sum.saturating_add(share.requests.get(name)));
-            let (requested, held) = (wanted.get(name), self.shares.get(uid).map_or(0, |share| share.requests.get(name)));
+            let requested = wanted.get(name);
+            let held = self.shares.get(uid).map_or(0, |share| share.requests.get(name));
             (requested > held && requested > capacity.saturating_sub(used)).then(|| {
                 format!("Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}")
             })

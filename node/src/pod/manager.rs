@@ -406,7 +406,7 @@ impl Manager {
             Some(handle) if !handle.desired.is_closed() => {
                 handle.desired.send_replace(desired);
             }
-            // The node ends; whoever is left then is the next start's. A deletion is confirmed, for its replacement.
+            // The agent exits; its next start handles the remaining pods. A deletion is confirmed, for its replacement.
             Some(_) | None if self.leaving.is_some() && desired.pod.metadata.deletion_timestamp.is_none() => {}
             Some(_) | None => {
                 let (runner, shared) = (self.runner.clone(), self.shared.clone());
