@@ -41,7 +41,11 @@ fn keys(numbers: &[u8]) -> Keys {
 impl Lab {
     async fn new() -> Self {
         let store = open(Disk::Simulated(SimulatedDisk::default())).await;
-        Self { env: Env::real(), home: tempfile::tempdir().unwrap(), objects: Arc::default(), store }
+        let lab = Self { env: Env::real(), home: tempfile::tempdir().unwrap(), objects: Arc::default(), store };
+
+        // The first leader commits the id in the background, possibly after a client's first write.
+        lab.until("a cluster id", async || lab.store.status().cluster_id.is_some()).await;
+        lab
     }
 
     fn bucket(&self) -> Bucket {
