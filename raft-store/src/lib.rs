@@ -117,7 +117,7 @@ pub use store::Store;
 pub use {cluster::peer::simulated::PartialFault, status::VirtualIpReport};
 
 /// What this version can do; members agree on the lowest among them.
-pub const FEATURE_LEVEL: u32 = 8;
+pub const FEATURE_LEVEL: u32 = 9;
 
 /// While this key exists, no leader raises the cluster's feature level, so that older binaries can still be put back.
 pub const LEVEL_HOLD_KEY: &str = "local/-/feature-level/hold";
