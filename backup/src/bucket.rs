@@ -4,6 +4,7 @@ mod credentials;
 mod transport;
 
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -127,11 +128,20 @@ impl Bucket {
     }
 
     pub(crate) async fn get(&self, name: &str) -> anyhow::Result<Bytes> {
-        match async { self.store.get(&self.path(name)).await?.bytes().await }.await {
-            Err(error @ object_store::Error::NotFound { .. }) if !error.to_string().contains("NoSuchBucket") => {
-                Err(Damaged(format!("{name} is missing")).into())
-            }
-            outcome => outcome.map_err(explain),
+        let content = async { self.store.get(&self.path(name)).await?.bytes().await };
+        content.await.map_err(|error| explain_read(name, error))
+    }
+
+    pub(crate) async fn get_range(&self, name: &str, range: Range<u64>) -> anyhow::Result<Bytes> {
+        self.store.get_range(&self.path(name), range).await.map_err(|error| explain_read(name, error))
+    }
+
+    /// None if there is no such object.
+    pub(crate) async fn size(&self, name: &str) -> anyhow::Result<Option<u64>> {
+        match self.store.head(&self.path(name)).await {
+            Ok(object) => Ok(Some(object.size)),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(explain(error)),
         }
     }
 
@@ -144,7 +154,11 @@ impl Bucket {
 
     /// The names one level below the prefix.
     pub(crate) async fn folders(&self) -> anyhow::Result<Vec<String>> {
-        let listed = self.store.list_with_delimiter(Some(&self.url.prefix)).await.map_err(explain)?;
+        self.folders_in("").await
+    }
+
+    pub(crate) async fn folders_in(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        let listed = self.store.list_with_delimiter(Some(&self.path(folder))).await.map_err(explain)?;
         Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect())
     }
 
@@ -177,6 +191,12 @@ fn check_endpoint(endpoint: &str) -> anyhow::Result<bool> {
         Some(scheme @ ("http" | "https")) if is_plain && has_valid_port => Ok(scheme == "https"),
         _ => bail!(EXPECTED),
     }
+}
+
+fn explain_read(name: &str, error: object_store::Error) -> anyhow::Error {
+    let is_missing =
+        matches!(error, object_store::Error::NotFound { .. }) && !error.to_string().contains("NoSuchBucket");
+    if is_missing { Damaged(format!("{name} is missing")).into() } else { explain(error) }
 }
 
 /// The cause and the next step. A server's answer may repeat the access key, so only its code is kept.

@@ -27,6 +27,7 @@ use crate::directory::{self, Usage};
 use crate::keys::{Keys, UnknownKey};
 use crate::local_keys::LocalKeys;
 use crate::manifest::Setup;
+use crate::offsite::{Destination, Offsite, Retention};
 use crate::place::Place;
 use crate::{DIRECTORY, Damaged};
 
@@ -125,6 +126,16 @@ impl Backups {
         scope.spawn_until_cancelled("backup-reports", Arc::clone(&backups).report(keepers, notify));
         scope.spawn_until_cancelled("backup-keys", Arc::clone(&backups).follow_keys());
         backups
+    }
+
+    #[doc(hidden)]
+    pub fn offsite(&self) -> Offsite {
+        let retention = Retention { interval: self.config.interval, latest: self.config.keep, daily: 0, weekly: 0 };
+        Offsite::fixed(self.config.upload.clone().map(|Upload { bucket, keys }| Destination {
+            bucket,
+            keys,
+            retention,
+        }))
     }
 
     fn root(&self) -> PathBuf {

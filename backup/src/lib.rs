@@ -27,6 +27,7 @@ mod keeper;
 mod keys;
 mod local_keys;
 mod manifest;
+mod offsite;
 mod place;
 mod query;
 mod repository;
@@ -39,6 +40,8 @@ pub use catalog::Backup;
 pub use keeper::{Backups, Config, Notice, Past, Upload};
 pub use keys::Keys;
 pub use manifest::Setup;
+#[doc(hidden)]
+pub use offsite::{Offsite, Retention};
 pub use query::{Query, When};
 pub use repository::{Listed, Prepared, Repository};
 pub use scratch::ScratchDir;

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_apiserver::Identity;
 use quorate_apiserver::backup::history::{Question, Source};
 use quorate_apiserver::server::Server;
-use quorate_backup::{Backups, Config, Notice, Query, Setup, When};
+use quorate_backup::{Backups, Config, Notice, Offsite, Query, Setup, When};
 use quorate_env::{Env, Scope};
 use quorate_reflector::client::Client;
 use quorate_reflector::events::{Event, Recorder, Severity};
@@ -90,7 +90,7 @@ pub(super) fn read_pki(directory: &Path) -> anyhow::Result<BTreeMap<String, Stri
 }
 
 /// A panic in backups is logged, and ends only them.
-pub(crate) fn start(config: Config, server: &Server, scope: &Scope) {
+pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
     let (store, env, scope) = (server.storage().store().clone(), server.env().clone(), scope.part("backups"));
     let client =
         Client::new(kube::Client::new(server.in_process(Identity::api_server(), None), "default"), env.clone());
@@ -115,9 +115,11 @@ pub(crate) fn start(config: Config, server: &Server, scope: &Scope) {
         });
     };
     let backups = Backups::start(config, store, env, notify, &scope);
+    let offsite = backups.offsite();
     server.serve_history(Source::new(move |Question { patterns, time, with_changes, .. }| {
         let when = if with_changes { When::Since(time.as_millisecond()) } else { When::At(time.as_millisecond()) };
         let past = backups.clone().query(Query::new(patterns, when));
         past.map(|past| past.map(|past| (past.from, past.versions)).map_err(|error| format!("{error:#}"))).boxed()
     }));
+    offsite
 }
