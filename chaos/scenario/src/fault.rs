@@ -166,6 +166,14 @@ impl Injection<'_> {
                 let leader = leader(&None)?;
                 candidates.retain(|set| set.contains(&leader));
             }
+            Target::ZoneOf(selector) => {
+                let pods = pods::matching(self.world, &Target::Pods(selector.clone()))?;
+                let runs_one = |index: &usize| {
+                    let nodes = testbed.machines[*index].nodes.lock();
+                    nodes.iter().any(|node| pods.iter().any(|pod| pod.node() == node))
+                };
+                candidates.retain(|set| set.iter().any(runs_one));
+            }
             _ => {}
         }
         candidates.retain(|set| set.iter().any(|index| !testbed.machines[*index].is_down()));

@@ -8,7 +8,7 @@ use super::topology::{HUB, Role, Topology};
 use crate::yaml::{Checked, Node, Typed};
 
 const FORMS: &str = "leader, follower, member, node, leader-zone, hub, all, member/NAME, node/NAME, zone/NAME, \
-                     cluster/NAME, leader/CLUSTER, follower/CLUSTER, pod/SELECTOR, pods/SELECTOR";
+                     cluster/NAME, leader/CLUSTER, follower/CLUSTER, pod/SELECTOR, pods/SELECTOR, zone-of/SELECTOR";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Target {
@@ -20,6 +20,8 @@ pub(crate) enum Target {
     Node(Option<String>),
     Zone(String),
     LeaderZone,
+    /// The zone of a matching pod, such as a database's primary. Of several, one is drawn from the seed.
+    ZoneOf(LabelSelector),
     Cluster(String),
     Hub,
     All,
@@ -39,6 +41,7 @@ impl Target {
             ("node", name) => Self::Node(name),
             ("zone", Some(name)) => Self::Zone(name),
             ("leader-zone", None) => Self::LeaderZone,
+            ("zone-of", Some(text)) => Self::ZoneOf(selector(node, &text)?),
             ("cluster", Some(name)) => Self::Cluster(name),
             (HUB, None) => Self::Hub,
             ("all", None) => Self::All,
@@ -52,6 +55,14 @@ impl Target {
         match self {
             Self::Pod(selector) | Self::Pods(selector) => Some(selector),
             _ => None,
+        }
+    }
+
+    /// Unlike [`Self::selector`], also that of pods which only locate the target's machines.
+    pub(crate) fn mentioned_selector(&self) -> Option<&LabelSelector> {
+        match self {
+            Self::ZoneOf(selector) => Some(selector),
+            _ => self.selector(),
         }
     }
 
@@ -75,6 +86,10 @@ impl Target {
             Self::Zone(name) if topology.zones.contains(name) => vec![zone(name)],
             Self::Zone(name) => return Err(unknown("zone", name, &topology.zones)),
             Self::LeaderZone => topology.members(0).iter().map(|index| zone(&topology.machines[*index].zone)).collect(),
+            Self::ZoneOf(_) => {
+                let has_node = |set: &Vec<usize>| set.iter().any(|index| topology.machines[*index].role == Role::Node);
+                topology.zones.iter().map(|name| zone(name)).filter(has_node).collect()
+            }
             Self::Cluster(_) | Self::Hub => {
                 let index = cluster(topology, Some(if let Self::Cluster(name) = self { name } else { HUB }))?;
                 vec![topology.select(|machine| machine.cluster == index)]
@@ -130,6 +145,7 @@ impl fmt::Display for Target {
             Self::Node(name) => ("node", name.clone()),
             Self::Zone(name) => ("zone", Some(name.clone())),
             Self::LeaderZone => ("leader-zone", None),
+            Self::ZoneOf(selector) => ("zone-of", Some(selector.to_string())),
             Self::Cluster(name) => ("cluster", Some(name.clone())),
             Self::Hub => (HUB, None),
             Self::All => ("all", None),

@@ -32,6 +32,7 @@ fn the_ready_scenarios_are_valid() {
         "cluster-loss",
         "rolling-upgrade",
         "redis",
+        "zone-survival",
         "half-broken-leader",
     ] {
         let text = read_text(&folder.join(format!("{name}.yaml"))).unwrap();
@@ -54,6 +55,8 @@ fn a_bad_fault_is_refused_with_its_line_and_the_next_step() {
         ("{kill: node/n9, for: 1s}", "3: unknown node \"n9\"; use one of: node-1, node-2, node-3"),
         ("{kill: zone/d, for: 1s}", "3: unknown zone \"d\"; use one of: a, b, c"),
         ("{kill: hub, for: 1s}", "3: the topology is a single cluster"),
+        ("{kill: zone-of/, for: 1s}", "3: the label selector is empty"),
+        ("{drain: zone-of/app=db, for: 1s}", "3: drain cannot target zone-of/app=db"),
         ("kill: pods/", "3: the label selector is empty"),
         ("{kill: pod/app=web, for: 1s}", "3: a deleted pod does not come back"),
         ("{delay: pod/app=web, to: node, by: 1s, for: 1s}", "3: the other side of pods cannot be node"),
@@ -114,6 +117,8 @@ fn a_fault_that_can_destroy_a_quorum_must_be_allowed() {
     for (topology, fault, is_fatal) in [
         ("{}", "{kill: leader-zone, for: 1s}", false),
         ("{zones: [a, b]}", "{kill: leader-zone, for: 1s}", true),
+        ("{}", "{kill: zone-of/app=db, for: 1s}", false),
+        ("{zones: [a, b]}", "{kill: zone-of/app=db, for: 1s}", true),
         ("{zones: [a, b]}", "{kill: zone/b, for: 1s}", false),
         ("{zones: [a, b]}", "{partition: zone/a, for: 1s}", false),
         ("{zones: [a, b], members: 4}", "{partition: zone/a, for: 1s}", true),

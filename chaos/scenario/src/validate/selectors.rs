@@ -55,7 +55,10 @@ pub(crate) fn selectors(scenario: &Scenario) -> Vec<(usize, &LabelSelector)> {
         _ => None,
     });
     let targets = faults(&scenario.faults).into_iter().flat_map(|fault| {
-        [&fault.target].into_iter().chain(&fault.peer).filter_map(|target| Some((fault.line, target.selector()?)))
+        [&fault.target]
+            .into_iter()
+            .chain(&fault.peer)
+            .filter_map(|target| Some((fault.line, target.mentioned_selector()?)))
     });
     let expectations = scenario.expect.iter().filter_map(|at| match &at.value {
         Expectation::ReadyReplicas { pods, .. } => Some((at.line, pods)),
@@ -91,6 +94,17 @@ mod tests {
             let scenario = crate::spec::read(&format!("faults:\n- kill: pod/{selector}"), "test").unwrap();
             assert_eq!(check(&scenario, &[&web, &db]).map_err(|at| at.line), if is_known { Ok(()) } else { Err(2) });
             check(&scenario, &[&web, &binding]).unwrap();
+        }
+    }
+
+    #[test]
+    fn the_selector_of_a_zone_must_match_a_pod() {
+        let db = json!({"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{}]}});
+
+        for (app, outcome) in [("db", Ok(())), ("bd", Err(2))] {
+            let text = format!("faults:\n- {{kill: zone-of/app={app}, for: 1s}}");
+            let scenario = crate::spec::read(&text, "test").unwrap();
+            assert_eq!(check(&scenario, &[&db]).map_err(|at| at.line), outcome, "{app}");
         }
     }
 
