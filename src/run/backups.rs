@@ -7,7 +7,7 @@ use anyhow::Context;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_apiserver::Identity;
-use quorate_apiserver::backup::history::{Question, Source};
+use quorate_apiserver::backup::history::{DELETION_MARKER, Question, Source};
 use quorate_apiserver::server::Server;
 use quorate_backup::{Backups, Config, Notice, Offsite, Query, Setup, When};
 use quorate_env::{Env, Scope};
@@ -116,9 +116,13 @@ pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
     };
     let backups = Backups::start(config, store, env, notify, &scope);
     let offsite = backups.offsite();
-    server.serve_history(Source::new(move |Question { patterns, time, with_changes, .. }| {
+    server.serve_history(Source::new(move |Question { patterns, time, with_changes, summary_except, .. }| {
         let when = if with_changes { When::Since(time.as_millisecond()) } else { When::At(time.as_millisecond()) };
-        let past = backups.clone().query(Query::new(patterns, when));
+        let query = Query::new(patterns, when);
+        let past = backups.clone().query(match summary_except {
+            Some(except) => query.summarised(DELETION_MARKER.to_owned(), except),
+            None => query,
+        });
         past.map(|past| past.map(|past| (past.from, past.versions)).map_err(|error| format!("{error:#}"))).boxed()
     }));
     offsite

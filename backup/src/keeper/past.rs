@@ -10,14 +10,16 @@ use quorate_raft_store::Consistency;
 use quorate_raft_store::backup::{Until, Version};
 
 use super::Backups;
-use crate::query::{Query, When};
-use crate::repository::{Repository, choose};
+use crate::query::{Query, When, append_series};
+use crate::repository::{Listed, Repository};
 use crate::scratch::{Job, ScratchDir};
 
 /// One runs, and the others wait.
 pub(super) const MAX_QUERIES: usize = 4;
 /// How long a query waits for the latest writes to reach the backups.
 const COPY_LIMIT: Duration = Duration::from_secs(5);
+/// A query about changes replays at most so many series, the latest ones.
+const MAX_SERIES: usize = 8;
 
 #[derive(Debug)]
 #[non_exhaustive]
@@ -42,15 +44,52 @@ impl Backups {
         let (all, cluster) = (repository.list().await?, self.store.status().cluster_id);
         let last = all.last().filter(|last| Some(last.latest.cluster()) == cluster.as_deref());
         let last = last.context("this member has no backups yet; `quorate status` says why")?;
-        let (series, from, until) = match query.when {
+
+        // A series may be that of the cluster from which this one was restored.
+        let covering = all.iter().rposition(|series| series.first().position.taken_at <= time);
+        match query.when {
             When::Since(_) => {
                 ensure!(is_current, "this member's backups lack the latest writes; `quorate status` says why");
-                (last, time.max(last.first().position.taken_at), Until::End)
+                let first = covering.unwrap_or_default().max(all.len().saturating_sub(MAX_SERIES));
+                self.replay_all(&all[first..all.len() - 1], last, &query).await
             }
             // The log has all writes up to now, however long ago the last one was.
-            When::At(_) if is_current && last.latest.position.taken_at <= time => (last, time, Until::End),
-            When::At(_) => (choose(&all, Until::Time(time), cluster.as_deref())?, time, Until::Time(time)),
-        };
+            When::At(_) if is_current && last.latest.position.taken_at <= time => {
+                self.replay(last, Until::End, query).await
+            }
+            When::At(_) => {
+                let begin = all[0].first().position.taken_at;
+                let covering = covering
+                    .with_context(|| format!("the backups begin at {begin}, after the point that was asked for"))?;
+                self.replay(&all[covering], Until::Time(time), query).await
+            }
+        }
+    }
+
+    /// Goes back from the last series for as long as the earlier ones can be read.
+    async fn replay_all(self: &Arc<Self>, earlier: &[Listed], last: &Listed, query: &Query) -> anyhow::Result<Past> {
+        let mut past = self.replay(last, Until::End, query.clone()).await?;
+        let mut begin = last.first().position.revision;
+
+        for series in earlier.iter().rev() {
+            match self.replay(series, Until::End, query.clone()).await {
+                Ok(mut before) => {
+                    append_series(&mut before.versions, past.versions, begin)?;
+                    past = before;
+                    begin = series.first().position.revision;
+                }
+                Err(error) => {
+                    tracing::warn!("the history before {} cannot be read: {error:#}", past.from);
+                    break;
+                }
+            }
+        }
+        Ok(past)
+    }
+
+    async fn replay(self: &Arc<Self>, series: &Listed, until: Until, query: Query) -> anyhow::Result<Past> {
+        let repository = Repository::directory(self.root());
+        let from = query.when.time().max(series.first().position.taken_at);
         let start = series.backups().rfind(|backup| backup.position.taken_at <= from).unwrap_or(&series.latest);
         let log = repository.0.log_from(&start.series, start.position.index).await?;
         // History is compacted during a replay, so a long log does not add up.

@@ -1,7 +1,8 @@
 //! `GET /quorate/v1/history`: objects as they were, from the member's backups.
 //!
 //! `?group=&resource=&namespace=&name=` names one object, and `?namespace=` alone a namespace with all that was in it.
-//! `at=TIME` asks for the state at that time, and `since=TIME` for that of one object and its later versions.
+//! `at=TIME` asks for the state at that time, and `since=TIME` for that and the later versions. Of a namespace these
+//! are summarised, and `volumes=true` adds the PersistentVolumes.
 //!
 //! The caller needs the path, since an earlier namespace of the same name may have been another tenant's, and gets only
 //! objects that it may read today. The answer can take minutes, so it starts at once with white space and reports a failure
@@ -36,6 +37,13 @@ pub const PATH: &str = "/quorate/v1/history";
 /// White space keeps the connection open, and shows when the client has gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const ANY: &str = "*";
+const VOLUMES: &str = "persistentvolumes";
+/// What the stored form of an object contains once its deletion has begun.
+#[doc(hidden)]
+pub const DELETION_MARKER: &str = r#""deletionTimestamp":""#;
+/// The option of a create that keeps the status of a custom resource, so that its operator never sees it without one.
+#[doc(hidden)]
+pub const RESTORE_STATUS: &str = "restoreStatus";
 /// Answers that are being made or sent. Each can take hundreds of megabytes.
 const ANSWERS_MAX: usize = 2;
 /// For making and reading an answer: a client that reads nothing must not keep its permit.
@@ -50,6 +58,9 @@ pub struct Question {
     pub time: Timestamp,
     /// The changes after `time` are wanted too.
     pub with_changes: bool,
+    /// If set, a summary of the changes is enough, without the keys of these patterns.
+    #[doc(hidden)]
+    pub summary_except: Option<Vec<String>>,
 }
 
 /// The time from which on the backups could answer, and the versions; or why they cannot.
@@ -94,10 +105,10 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     let [group, resource, namespace, name, at, since] =
         ["group", "resource", "namespace", "name", "at", "since"].map(|key| call.query.get(key));
     let is_one = !resource.is_empty() && !name.is_empty();
-    let is_namespace = !namespace.is_empty() && [group, resource, name, since].concat().is_empty();
+    let is_namespace = !namespace.is_empty() && [group, resource, name].concat().is_empty();
     let is_plain = [group, resource, namespace].iter().all(|part| !part.contains(['/', '*'])) && !name.contains('/');
     if !(is_one || is_namespace) || !is_plain || at.is_empty() == since.is_empty() {
-        return Err(Status::bad_request("expected resource and name with at or since, or a namespace with at"));
+        return Err(Status::bad_request("expected resource and name, or a namespace, with at or since"));
     }
     // Its keys are those of the group "", whose rights would not be checked.
     if group == "core" {
@@ -106,7 +117,7 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     let time = [at, since].concat().parse::<Timestamp>();
     let time = time.map_err(|_| Status::bad_request("expected a time such as 2026-01-02T15:04:05Z"))?;
     let key = is_one.then(|| Home::new(group, resource).object(namespace, name));
-    let keys = match &key {
+    let mut keys = match &key {
         Some(key) => {
             let right = Attributes { namespace, name, ..Attributes::resource(&call.identity, "get", group, resource) };
             crate::paths::require(call, &right).await?;
@@ -114,14 +125,22 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         }
         None => vec![Home::new("", "namespaces").object("", namespace), Home::new(ANY, ANY).object(namespace, ANY)],
     };
-    let patterns = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
+    if is_namespace && call.query.flag("volumes") {
+        keys.push(Home::new("", VOLUMES).object("", ANY));
+    }
+    let pattern = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
+    let patterns = keys.iter().map(pattern).collect();
+    let summary_except = (is_namespace && !since.is_empty()).then(|| {
+        let homes = [Home::new("", "events"), Home::new("coordination.k8s.io", "leases")];
+        homes.iter().map(|home| pattern(&home.object(namespace, ANY))).collect()
+    });
     let share = super::tenant_share(call, &source.tenant_shares).await?;
     let permit = source
         .answers
         .clone()
         .try_acquire_owned()
         .map_err(|_busy| Status::too_many_requests("other requests for history are being answered", 1))?;
-    let found = (source.ask)(Question { patterns, time, with_changes: !since.is_empty() });
+    let found = (source.ask)(Question { patterns, time, with_changes: !since.is_empty(), summary_except });
     let (server, asked) =
         (call.server.clone(), Asked { identity: call.identity.clone(), namespace: namespace.to_owned(), key });
     let (sender, body) = Body::channel();
@@ -132,6 +151,13 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.extensions_mut().insert(ReadWithin(ANSWER_LIMIT));
     Ok(response)
+}
+
+/// Admission rules for the status subresource do not see a create, so the right to write the status is not enough: the
+/// caller must also be one who may undo.
+pub(crate) async fn authorize_status_restore(call: &Call) -> Result<(), Status> {
+    crate::paths::require(call, &Attributes { verb: "update", subresource: "status", ..call.attributes() }).await?;
+    crate::paths::require(call, &Attributes::path(&call.identity, "get", PATH)).await
 }
 
 async fn send(
@@ -182,7 +208,8 @@ impl Asked {
     }
 
     async fn may_list(&self, server: &Server, group: &str, resource: &str) -> bool {
-        let namespace = self.namespace.as_str();
+        // A Role in the namespace must not reveal the volumes of the cluster.
+        let namespace = if (group, resource) == ("", VOLUMES) { "" } else { self.namespace.as_str() };
         let (verb, name) = if (group, resource) == ("", "namespaces") { ("get", namespace) } else { ("list", "") };
         let right = Attributes { namespace, name, ..Attributes::resource(&self.identity, verb, group, resource) };
         matches!(server.authorizer().authorize(&right).boxed().await, Decision::Allow)
@@ -193,9 +220,10 @@ fn item(
     (group, resource): (String, String),
     Version { key, value, revision, at, .. }: Version,
 ) -> Result<Value, String> {
+    let name = String::from_utf8_lossy(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default()).into_owned();
     let object = value.map(|value| Stored::from_parts(key, value, revision)?.body_as::<Value>()).transpose();
     let object = object.map_err(|error| error.to_string())?;
     Ok(
-        json!({"group": group, "resource": resource, "revision": revision.0, "time": at.map(|at| at.to_string()), "object": object}),
+        json!({"group": group, "resource": resource, "name": name, "revision": revision.0, "time": at.map(|at| at.to_string()), "object": object}),
     )
 }

@@ -34,6 +34,7 @@ use quorate_apiserver_registry::{Row, declared, gated};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
+use crate::backup::history;
 use crate::call::Call;
 use crate::chain::stages::Stage;
 use crate::ipv6_ranges::Ipv6Ranges;
@@ -199,7 +200,11 @@ impl<'a> Writer<'a> {
         let request = self.admission(Operation::Create, &name, None);
         self.drop_gated(&mut object, None);
         if self.row.has_status() && !strategy.keep_status_on_create {
-            object.remove("/status");
+            if self.row.custom.is_some() && self.call.query.flag(history::RESTORE_STATUS) {
+                Box::pin(history::authorize_status_restore(self.call)).await?;
+            } else {
+                object.remove("/status");
+            }
         }
         self.allocate(&mut object, None).await?;
         (strategy.prepare_create)(&mut object);
