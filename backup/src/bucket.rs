@@ -1,6 +1,8 @@
 //! A prefix of an S3 bucket. Credentials come from a file or the environment only: no metadata service is ever asked.
 
+mod connection;
 mod credentials;
+mod errors;
 mod transport;
 
 use std::fmt;
@@ -8,19 +10,22 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::ensure;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use jiff::Timestamp;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
 use quorate_env::Clock;
 
-use crate::Damaged;
+pub(crate) use self::connection::Connection;
+pub(crate) use self::credentials::{CredentialSource, Credentials};
+use self::errors::{demands_checksum, explain, explain_read};
 use crate::catalog::File;
 
 /// Snapshots are uploaded as objects of this size, so that each request is bounded and no multipart upload is left over.
@@ -74,57 +79,114 @@ pub struct BucketSettings {
     pub credentials_file: Option<PathBuf>,
     /// None for the machine's CAs.
     pub ca_file: Option<PathBuf>,
+    /// The bucket's name goes into the host name, not into the path.
+    #[doc(hidden)]
+    pub is_virtual_hosted: bool,
+    /// The server-side encryption that uploads ask for.
+    #[doc(hidden)]
+    pub sse: Option<String>,
+    #[doc(hidden)]
+    pub sse_kms_key_id: Option<String>,
 }
 
 impl BucketSettings {
     pub fn new(url: BucketUrl, region: String) -> Self {
-        Self { url, endpoint: None, region, credentials_file: None, ca_file: None }
+        Self {
+            url,
+            endpoint: None,
+            region,
+            credentials_file: None,
+            ca_file: None,
+            is_virtual_hosted: false,
+            sse: None,
+            sse_kms_key_id: None,
+        }
+    }
+
+    /// Reads no file, and sends nothing.
+    #[doc(hidden)]
+    pub fn validate(&self) -> anyhow::Result<()> {
+        connection::endpoint(self).map(drop)
     }
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket {
     pub(crate) url: BucketUrl,
+    pub(crate) is_read_only: bool,
     store: Arc<dyn ObjectStore>,
+    /// Object Lock demands a checksum header and some servers reject it, so it is sent only once a server has asked for it.
+    with_checksums: Arc<dyn ObjectStore>,
+    needs_checksums: Arc<AtomicBool>,
 }
 
 impl Bucket {
     /// Checks the settings; sends nothing.
     pub(crate) fn open(settings: &BucketSettings, clock: &Clock) -> anyhow::Result<Self> {
-        let BucketSettings { url, endpoint, region, credentials_file, ca_file } = settings;
-        if region.is_empty() || !region.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
-            bail!("--s3-region {region:?}: expected a name such as eu-central-1");
-        }
-        let endpoint = endpoint.clone().unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-        let is_tls = check_endpoint(&endpoint)?;
-        if !is_tls && ca_file.is_some() {
-            bail!("--s3-ca-file: --s3-endpoint is not https://, so no certificate would be checked");
-        }
-        let store = AmazonS3Builder::new()
+        let connection = Connection::read(settings)?;
+        Credentials::read(settings.credentials_file.as_deref())?;
+
+        Self::connect(&connection, CredentialSource::Local(settings.credentials_file.clone()), clock)
+    }
+
+    pub(crate) fn connect(
+        connection: &Connection,
+        credentials: CredentialSource,
+        clock: &Clock,
+    ) -> anyhow::Result<Self> {
+        let url: BucketUrl = connection.url.parse().map_err(anyhow::Error::msg)?;
+        let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&url.bucket)
-            .with_region(region)
-            .with_endpoint(endpoint)
+            .with_region(&connection.region)
+            .with_endpoint(&connection.endpoint)
+            .with_virtual_hosted_style_request(connection.is_virtual_hosted)
             // With a provider of ours the library tries no other source.
-            .with_credentials(Arc::new(credentials::Source::open(credentials_file.clone())?))
-            .with_http_connector(transport::Transport::new(is_tls, ca_file.as_deref(), clock.clone())?)
+            .with_credentials(Arc::new(credentials))
+            .with_http_connector(transport::Transport::new(connection, clock.clone())?)
             .with_crypto_provider(Arc::new(transport::Ring))
             // Not every server has it.
             .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_LIMIT, ..RetryConfig::default() })
-            .build()?;
-        Ok(Self::on(url.clone(), Arc::new(store)))
+            .with_retry(RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_LIMIT, ..RetryConfig::default() });
+
+        for (key, value) in
+            [("server_side_encryption", &connection.sse), ("sse_kms_key_id", &connection.sse_kms_key_id)]
+        {
+            if let Some(value) = value {
+                builder = builder.with_config(key.parse()?, value);
+            }
+        }
+
+        let with_checksums = Arc::new(builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?);
+        Ok(Self { with_checksums, ..Self::on(url, Arc::new(builder.build()?)) })
     }
 
     pub(crate) fn on(url: BucketUrl, store: Arc<dyn ObjectStore>) -> Self {
-        Self { url, store }
+        Self { url, is_read_only: false, with_checksums: Arc::clone(&store), store, needs_checksums: Arc::default() }
     }
 
     fn path(&self, name: &str) -> Path {
         self.url.prefix.parts().chain(Path::from(name).parts()).collect()
     }
 
+    fn expect_writable(&self) -> anyhow::Result<()> {
+        ensure!(!self.is_read_only, "a rehearsal only reads the bucket");
+        Ok(())
+    }
+
     pub(crate) async fn put(&self, name: &str, content: Bytes) -> anyhow::Result<()> {
-        self.store.put(&self.path(name), content.into()).await.map(drop).map_err(explain)
+        self.expect_writable()?;
+        let path = self.path(name);
+
+        if !self.needs_checksums.load(Ordering::Relaxed) {
+            match self.store.put(&path, content.clone().into()).await {
+                Err(error) if demands_checksum(&error) => {}
+                outcome => return outcome.map(drop).map_err(explain),
+            }
+        }
+
+        self.with_checksums.put(&path, content.into()).await.map_err(explain)?;
+        self.needs_checksums.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     pub(crate) async fn get(&self, name: &str) -> anyhow::Result<Bytes> {
@@ -146,6 +208,7 @@ impl Bucket {
     }
 
     pub(crate) async fn delete(&self, name: &str) -> anyhow::Result<()> {
+        self.expect_writable()?;
         match self.store.delete(&self.path(name)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             outcome => outcome.map_err(explain),
@@ -162,7 +225,7 @@ impl Bucket {
         Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect())
     }
 
-    /// The objects in `folder` whose names sort after `after`, page by page.
+    /// The objects in `folder` whose names sort after `after`, page by page and in no particular order.
     pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> BoxStream<'static, anyhow::Result<File>> {
         let prefix = self.path(folder);
         let objects = match after {
@@ -178,64 +241,12 @@ impl Bucket {
     }
 }
 
-/// Returns whether it is reached by TLS.
-fn check_endpoint(endpoint: &str) -> anyhow::Result<bool> {
-    // Not repeated in the error, since it may hold a password.
-    const EXPECTED: &str =
-        "--s3-endpoint: expected https://HOST[:PORT] or http://HOST[:PORT], without user, bucket or query";
-    let uri: http::Uri = endpoint.parse().ok().context(EXPECTED)?;
-    let authority = uri.authority().context(EXPECTED)?;
-    let has_valid_port = authority.as_str() == authority.host() || authority.port_u16().is_some();
-    let is_plain = !endpoint.contains(['@', '?', '#']) && uri.path() == "/" && !authority.host().is_empty();
-    match uri.scheme_str() {
-        Some(scheme @ ("http" | "https")) if is_plain && has_valid_port => Ok(scheme == "https"),
-        _ => bail!(EXPECTED),
-    }
-}
-
-fn explain_read(name: &str, error: object_store::Error) -> anyhow::Error {
-    let is_missing =
-        matches!(error, object_store::Error::NotFound { .. }) && !error.to_string().contains("NoSuchBucket");
-    if is_missing { Damaged(format!("{name} is missing")).into() } else { explain(error) }
-}
-
-/// The cause and the next step. A server's answer may repeat the access key, so only its code is kept.
-fn explain(error: object_store::Error) -> anyhow::Error {
-    let text = error.to_string();
-    let between = |start: &str, end: char| {
-        let found = text.split_once(start)?.1.split(end).next()?;
-        Some(found.chars().filter(|c| c.is_ascii_alphanumeric() || *c == ' ').take(64).collect::<String>())
-    };
-    let Some(code) = between("<Code>", '<').or_else(|| between("status code: ", ':')) else {
-        if text.contains("redirect") {
-            return anyhow!("the bucket is elsewhere; check --s3-region and --s3-endpoint");
-        }
-        let error = anyhow::Error::new(error);
-        return anyhow!("a request to the bucket failed: {}; check --s3-endpoint and the network", error.root_cause());
-    };
-    let has = |words: &[&str]| words.iter().any(|word| code.contains(word));
-    let advice = if has(&["NoSuchBucket", "404"]) {
-        "the bucket does not exist; create it, or correct the URL"
-    } else if has(&["Quota", "StorageFull", "InsufficientStorage", "507"]) {
-        "the bucket is full; raise its quota, or lower --backup-keep"
-    } else if has(&["TimeTooSkewed"]) {
-        "the server refuses this machine's time; set the clock"
-    } else if has(&["AuthorizationHeaderMalformed", "Redirect"]) {
-        "the bucket is elsewhere; check --s3-region and --s3-endpoint"
-    } else if has(&["AccessDenied", "AccessKey", "Signature", "Token", "401", "403"]) {
-        "the bucket refuses the credentials; they must allow to list, get, put and delete objects"
-    } else {
-        "the bucket's server fails; see its log"
-    };
-    anyhow!("{advice} ({code})")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn urls_and_endpoints_are_plain() {
+    fn urls_are_plain() {
         let url = |text: &str| text.parse::<BucketUrl>().map(|url| url.to_string()).ok();
         assert_eq!([url("s3://b/"), url("s3://b/a/c/")], [Some("s3://b".to_owned()), Some("s3://b/a/c".to_owned())]);
         for bad in [
@@ -251,12 +262,16 @@ mod tests {
         ] {
             assert_eq!(url(bad), None, "{bad}");
         }
-        let endpoints = ["https://h", "http://127.0.0.1:9000/", "http://[::1]:1"];
-        assert_eq!(endpoints.map(|endpoint| check_endpoint(endpoint).unwrap()), [true, false, false]);
-        for bad in
-            ["", "h:9000", "ftp://h", "http://k:secret@h", "http://h/b", "http://h?a", "http://h:99999", "http://:1"]
-        {
-            assert!(!check_endpoint(bad).unwrap_err().to_string().contains("secret"), "{bad}");
-        }
+    }
+
+    #[tokio::test]
+    async fn a_read_only_bucket_stays_as_it_is() {
+        let mut bucket = Bucket::on("s3://b".parse().unwrap(), Arc::new(object_store::memory::InMemory::new()));
+        bucket.put("a", "old".into()).await.unwrap();
+
+        bucket.is_read_only = true;
+        bucket.put("a", "new".into()).await.unwrap_err();
+        bucket.delete("a").await.unwrap_err();
+        assert_eq!(bucket.get("a").await.unwrap(), "old");
     }
 }

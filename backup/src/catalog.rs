@@ -6,6 +6,7 @@
 //!   snapshots/INDEX-REVISION-TIME.manifest
 //!   snapshots/INDEX-REVISION-TIME.verified        empty; written after each successful trial restore
 //!   snapshots/INDEX-REVISION-TIME.damaged         empty; written after a trial restore that found damage
+//!   snapshots/INDEX-REVISION-TIME.pruned          empty; written before the log after a daily or weekly one is removed
 //!   log/FIRST-0.log                               in a directory: a segment, which grows
 //!   log/LAST-FIRST-CHECKSUM.log                   in a bucket: about a second of the log
 //! ```
@@ -21,6 +22,7 @@ pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const MANIFEST: &str = "manifest";
 pub(crate) const VERIFIED: &str = "verified";
 pub(crate) const DAMAGED: &str = "damaged";
+pub(crate) const PRUNED: &str = "pruned";
 const CLUSTER_DIGITS: usize = 32;
 
 /// A file in a folder, or an object under a prefix.
@@ -92,6 +94,15 @@ pub struct Backup {
 impl Backup {
     pub fn cluster(&self) -> &str {
         &self.series.cluster
+    }
+
+    pub(crate) fn is_proven(&self) -> bool {
+        self.completed_at.and(self.verified_at).is_some()
+    }
+
+    /// False for a daily or weekly snapshot whose log has expired.
+    pub(crate) fn has_log(&self) -> bool {
+        !self.files.iter().any(|name| name.ends_with(PRUNED))
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
@@ -171,8 +182,7 @@ pub(crate) fn contiguous(chunks: &[Chunk], mut next: u64, through: u64) -> (Vec<
 /// The snapshots that may be removed, the oldest first: those before the latest verified one. `all` is sorted by series,
 /// then by position.
 pub(crate) fn expendable(all: &[Backup]) -> &[Backup] {
-    let is_proven = |backup: &Backup| backup.completed_at.and(backup.verified_at).is_some();
-    &all[..all.iter().rposition(is_proven).unwrap_or(0)]
+    &all[..all.iter().rposition(Backup::is_proven).unwrap_or(0)]
 }
 
 #[cfg(test)]

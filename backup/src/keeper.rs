@@ -1,12 +1,14 @@
 //! A running member's backups: in its data directory always, and in the bucket while it leads.
 
+mod audit;
 mod past;
+mod reporter;
 mod shipper;
 mod snapshots;
 mod status;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -27,7 +29,8 @@ use crate::directory::{self, Usage};
 use crate::keys::{Keys, UnknownKey};
 use crate::local_keys::LocalKeys;
 use crate::manifest::Setup;
-use crate::offsite::{Destination, Offsite, Retention};
+use crate::offsite::resolver::Resolver;
+use crate::offsite::{COPY_EVERY, Destination, Offsite, OffsiteConfig, Retention, Target, record};
 use crate::place::Place;
 use crate::{DIRECTORY, Damaged};
 
@@ -48,6 +51,9 @@ pub struct Config {
     pub keep: usize,
     pub upload: Option<Upload>,
     pub setup: Setup,
+    /// Takes the place of `upload`, and shares one bucket among the members.
+    #[doc(hidden)]
+    pub offsite: Option<OffsiteConfig>,
 }
 
 impl Config {
@@ -59,7 +65,7 @@ impl Config {
         upload: Option<Upload>,
         setup: Setup,
     ) -> Self {
-        Self { data_dir, disk_percent, interval, keep, upload, setup }
+        Self { data_dir, disk_percent, interval, keep, upload, setup, offsite: None }
     }
 }
 
@@ -83,6 +89,9 @@ pub struct Backups {
     config: Config,
     store: Store,
     env: Env,
+    offsite: Offsite,
+    /// The keeper of the bucket, while this member leads.
+    uploader: Mutex<Weak<Keeper>>,
     local_keys: Mutex<LocalKeys>,
     /// Held by the one trial restore that may run.
     scratch: tokio::sync::Mutex<()>,
@@ -104,38 +113,89 @@ impl Backups {
     ) -> Arc<Self> {
         let root = config.data_dir.join(DIRECTORY);
         let local_keys = Mutex::new(LocalKeys::new(root.clone(), env.random.clone()));
+        let retention = Retention { interval: config.interval, latest: config.keep, daily: 0, weekly: 0 };
+        let fixed = config.upload.clone().map(|Upload { bucket, keys }| Destination { bucket, keys, retention });
+        let offsite = config.offsite.as_ref().map_or_else(|| Offsite::fixed(fixed), Offsite::new);
+
+        if let Some(shared) = &config.offsite {
+            match Resolver::new(shared, &config.setup, offsite.clone(), store.clone(), env.clone()) {
+                Ok(resolver) => scope.spawn_until_cancelled("backup-bucket", Box::pin(resolver.run())),
+                Err(error) => tracing::error!("this member cannot upload backups: {error:#}"),
+            }
+        }
+
         let backups = Arc::new(Self {
             config,
             store,
             env,
+            offsite,
+            uploader: Mutex::default(),
             local_keys,
             scratch: tokio::sync::Mutex::default(),
             querying: tokio::sync::Mutex::default(),
             queries: tokio::sync::Semaphore::new(past::MAX_QUERIES),
             copied: watch::Sender::new(0),
         });
-        let local = (backups.config.disk_percent > 0).then_some((Place::Directory(root), None));
-        let remote = backups.config.upload.clone().map(|upload| (Place::Bucket(upload.bucket), Some(upload.keys)));
-        let mut keepers = Vec::new();
-        for (place, recovery_keys) in local.into_iter().chain(remote) {
-            let keeper =
-                Arc::new(Keeper { backups: Arc::clone(&backups), place, recovery_keys, status: Mutex::default() });
-            scope.spawn_until_cancelled("backups", Box::pin(Arc::clone(&keeper).run()));
-            keepers.push(keeper);
+
+        let local = (backups.config.disk_percent > 0).then(|| {
+            Arc::new(Keeper {
+                backups: Arc::clone(&backups),
+                place: Place::Directory(root),
+                recovery_keys: None,
+                retention,
+                copy_every: COPY_EVERY,
+                // The data directory gets no copy of keys that its operator may keep elsewhere.
+                setup: Setup::default(),
+                status: Mutex::default(),
+            })
+        });
+        if let Some(keeper) = local.clone() {
+            scope.spawn_until_cancelled("backups", Box::pin(async move { keeper.keep().await }));
         }
-        scope.spawn_until_cancelled("backup-reports", Arc::clone(&backups).report(keepers, notify));
+        if !backups.offsite.is_rehearsal() {
+            scope.spawn_until_cancelled("uploads", Box::pin(Arc::clone(&backups).upload_while_leading()));
+        }
+        scope.spawn_until_cancelled("backup-reports", Arc::clone(&backups).report(local, notify));
         scope.spawn_until_cancelled("backup-keys", Arc::clone(&backups).follow_keys());
         backups
     }
 
     #[doc(hidden)]
     pub fn offsite(&self) -> Offsite {
-        let retention = Retention { interval: self.config.interval, latest: self.config.keep, daily: 0, weekly: 0 };
-        Offsite::fixed(self.config.upload.clone().map(|Upload { bucket, keys }| Destination {
-            bucket,
-            keys,
-            retention,
-        }))
+        self.offsite.clone()
+    }
+
+    async fn upload_while_leading(self: Arc<Self>) {
+        let mut leadership = self.store.leadership();
+        let mut targets = self.offsite.subscribe();
+
+        while leadership.wait_for(|now| now.is_self).await.is_ok() {
+            let target = targets.borrow_and_update().clone();
+            tokio::select! {
+                biased;
+                _changed = targets.changed() => {}
+                () = async { drop(leadership.wait_for(|now| !now.is_self).await) } => {}
+                () = self.upload(target) => {}
+            }
+        }
+    }
+
+    async fn upload(self: &Arc<Self>, target: Option<Target>) {
+        let Some(Target { destination, upload_interval, flags }) = target else { return std::future::pending().await };
+        let mut setup = self.config.setup.clone();
+        setup.flags.extend(flags);
+
+        let keeper = Arc::new(Keeper {
+            backups: Arc::clone(self),
+            place: Place::Bucket(destination.bucket),
+            recovery_keys: Some(destination.keys),
+            retention: destination.retention,
+            copy_every: upload_interval,
+            setup,
+            status: Mutex::default(),
+        });
+        *self.uploader.lock() = Arc::downgrade(&keeper);
+        keeper.keep().await;
     }
 
     fn root(&self) -> PathBuf {
@@ -170,31 +230,14 @@ impl Backups {
         }
     }
 
-    async fn report(self: Arc<Self>, keepers: Vec<Arc<Keeper>>, notify: impl Fn(Notice)) {
+    async fn report(self: Arc<Self>, local: Option<Arc<Keeper>>, notify: impl Fn(Notice)) {
         // Of a member that was killed.
         let (turn, scratch) = ((self.scratch.lock().await, self.querying.lock().await), self.scratch_path());
         if let Err(error) = blocking(move || directory::remove(&scratch)).await {
             tracing::warn!("cannot remove a scratch directory: {error:#}");
         }
         drop(turn);
-        while !keepers.is_empty() {
-            let (mut reports, mut held) = (Vec::new(), None);
-            for keeper in &keepers {
-                let mut status = keeper.status.lock();
-                let Some((report, notice)) = status.report(keeper.place.to_string(), self.env.clock.now()) else {
-                    continue;
-                };
-                held = held.into_iter().chain(status.held).min();
-                reports.push(report);
-                if let Some(notice) = notice {
-                    notice.log();
-                    notify(notice);
-                }
-            }
-            self.store.report_backups(reports);
-            self.store.hold_log(held);
-            self.env.clock.sleep(REPORT_EVERY).await;
-        }
+        reporter::run(&self, local, notify).await;
     }
 }
 
@@ -204,6 +247,10 @@ struct Keeper {
     place: Place,
     /// None for the data directory.
     recovery_keys: Option<Keys>,
+    retention: Retention,
+    /// Between two copies of the log.
+    copy_every: Duration,
+    setup: Setup,
     status: Mutex<Status>,
 }
 
@@ -219,25 +266,11 @@ struct Start {
 }
 
 impl Keeper {
-    async fn run(self: Arc<Self>) {
-        if matches!(self.place, Place::Directory(_)) {
-            return self.keep().await;
-        }
-        let mut leadership = self.backups.store.leadership();
-        while leadership.wait_for(|now| now.is_self).await.is_ok() {
-            tokio::select! {
-                () = self.keep() => {}
-                () = async { drop(leadership.wait_for(|now| !now.is_self).await) } => {}
-            }
-            *self.status.lock() = Status::default();
-        }
-    }
-
     /// One series after another.
     async fn keep(&self) {
-        let Backups { config, env, .. } = &*self.backups;
+        let env = &self.backups.env;
         // Each series costs a snapshot, so series that keep ending come ever more seldom.
-        let mut between = Backoff::new(RETRY_FIRST, config.interval, env.random.clone());
+        let mut between = Backoff::new(RETRY_FIRST, self.retention.interval, env.random.clone());
         let mut may_resume = true;
         loop {
             let start = self.start(may_resume).await;
@@ -310,7 +343,7 @@ impl Keeper {
         let (manifest, is_current) = self.place.manifest(&latest, &keys).await?;
         let Some((end, log_bytes)) = self.log_end(&latest, &keys).await? else { return Ok(None) };
         let own = self.backups.store.log_excerpt(end.index..end.index.saturating_add(1), &keys.writer).await?;
-        let is_outdated = !is_current || !manifest.setup.is_like(&self.setup());
+        let is_outdated = !is_current || !manifest.setup.is_like(&self.setup);
         let start = |_| Start { series: series.clone(), next: end.index + 1, log_bytes, is_outdated };
         Ok(own.filter(|own| own.last == end).map(start))
     }
@@ -342,9 +375,14 @@ impl Keeper {
         Ok(end.map(|end| (end, bytes)))
     }
 
-    /// The data directory gets no copy of keys that its operator may keep elsewhere.
-    fn setup(&self) -> Setup {
-        self.recovery_keys.as_ref().map(|_| self.backups.config.setup.clone()).unwrap_or_default()
+    /// Called between reading from the store and uploading. The pause usually ends with this keeper's replacement.
+    async fn pause_for_newer_key(&self) -> anyhow::Result<()> {
+        while let Some(keys) = &self.recovery_keys
+            && record::has_newer_key(&self.backups.store, keys).await?
+        {
+            self.backups.env.clock.sleep(REPORT_EVERY).await;
+        }
+        Ok(())
     }
 
     async fn keys(&self) -> anyhow::Result<Keys> {

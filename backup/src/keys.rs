@@ -80,6 +80,10 @@ impl Keys {
         open(&self.sealers, name, envelope).with_context(|| name.to_owned())
     }
 
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.sealers.iter().map(|sealer| sealer.id().0)
+    }
+
     /// Whether the first key made this envelope.
     pub(crate) fn is_current(&self, envelope: &[u8]) -> bool {
         let id = envelope.strip_prefix(FIRST_LINE).and_then(|rest| rest.first_chunk());

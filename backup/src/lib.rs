@@ -8,7 +8,8 @@
 //! Flow: `keeper` resumes or begins a series. In it, `keeper::shipper` copies the log every second, while
 //! `keeper::snapshots` takes snapshots, has each restored by a `scratch` process, and prunes. A restore: [`Repository::prepare`]
 //! chooses a series and a snapshot, and checks how far the log reaches; the store's crate then replays it. A [`Query`] about
-//! earlier values of keys is answered by a scratch process too.
+//! earlier values of keys is answered by a scratch process too. `offsite` gives every member the cluster's bucket, and
+//! `retention` decides which snapshots stay.
 //!
 //! Invariants (`tests.rs`, and tests/backup for a real S3 server):
 //! - the log of a series is one history without a gap; after anything else a new series begins;
@@ -31,6 +32,7 @@ mod offsite;
 mod place;
 mod query;
 mod repository;
+mod retention;
 pub mod scratch;
 #[cfg(test)]
 mod tests;
@@ -41,9 +43,11 @@ pub use keeper::{Backups, Config, Notice, Past, Upload};
 pub use keys::Keys;
 pub use manifest::Setup;
 #[doc(hidden)]
-pub use offsite::{Offsite, Retention};
+pub use offsite::{Freshness, Offsite, OffsiteConfig, OwnBucket};
 pub use query::{Query, When};
 pub use repository::{Listed, Prepared, Repository};
+#[doc(hidden)]
+pub use retention::Retention;
 pub use scratch::ScratchDir;
 
 /// The folder of a data directory that holds its backups.

@@ -1,21 +1,48 @@
-//! The cluster's bucket, as any member sees it.
+//! The cluster's bucket, as any member sees it (docs/decisions/0088-the-bucket-belongs-to-the-cluster.md).
+//!
+//! A member with `--backup-url` publishes its settings in a `record` of the store, and the other members use that.
+//! `resolver` keeps the record and this member's [`Offsite`] current.
 
+pub(crate) mod record;
+pub(crate) mod resolver;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use jiff::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, BucketSettings};
 use crate::keys::Keys;
+pub(crate) use crate::retention::Retention;
 
-/// How often snapshots are taken, and how many are kept.
+/// With the time of one request, this is how much of the latest writes a backup may lack by default.
+pub(crate) const COPY_EVERY: Duration = Duration::from_secs(1);
+
+/// What a member contributes to the cluster's off-site backups.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retention {
-    pub interval: Duration,
-    pub latest: usize,
-    pub daily: usize,
-    pub weekly: usize,
+#[derive(Clone, Debug, Default)]
+pub struct OffsiteConfig {
+    pub own: Option<OwnBucket>,
+    /// The files of the PKI whose secrets encrypt the shared settings. Any two members have one of them in common.
+    pub wrapping_files: Vec<&'static str>,
+    pub is_rehearsal: bool,
+}
+
+/// A bucket that this member's flags name. Its files are read again and again, and need not be usable at the start.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct OwnBucket {
+    pub settings: BucketSettings,
+    pub recovery_key_file: PathBuf,
+    pub retention: Retention,
+    pub upload_interval: Duration,
+    /// The flags for the above, which belong into the backups whichever member takes them.
+    pub flags: BTreeMap<String, String>,
 }
 
 /// A bucket with its recovery keys.
@@ -26,26 +53,81 @@ pub(crate) struct Destination {
     pub(crate) retention: Retention,
 }
 
+/// What the store's uploads start again for when it changes.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(crate) destination: Destination,
+    pub(crate) upload_interval: Duration,
+    pub(crate) flags: BTreeMap<String, String>,
+}
+
+/// What a member knows about the bucket without uploading to it.
+#[derive(Clone, Debug)]
+pub(crate) struct Health {
+    pub(crate) url: String,
+    /// Of this member's settings.
+    pub(crate) problem: Option<String>,
+    pub(crate) freshness: Option<Freshness>,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Freshness {
+    /// Since the last verified upload; before the first, since the bucket was configured.
+    pub age: Duration,
+    pub max_age: Duration,
+    pub(crate) since: Timestamp,
+}
+
+impl Health {
+    pub(crate) fn overdue(&self) -> Option<String> {
+        let late = self.freshness.filter(|freshness| freshness.age > freshness.max_age)?;
+        Some(format!("no upload has been verified since {}", late.since))
+    }
+}
+
 /// A handle to the cluster's bucket, which may change while a member runs.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Offsite {
-    state: watch::Sender<Option<Result<Destination, String>>>,
+    target: watch::Sender<Option<Target>>,
+    health: Arc<Mutex<Option<Health>>>,
     is_rehearsal: bool,
 }
 
 impl Offsite {
+    pub(crate) fn new(config: &OffsiteConfig) -> Self {
+        Self { is_rehearsal: config.is_rehearsal, ..Self::default() }
+    }
+
     pub(crate) fn fixed(destination: Option<Destination>) -> Self {
-        Self { state: watch::Sender::new(destination.map(Ok)), is_rehearsal: false }
+        let target = |destination| Target { destination, upload_interval: COPY_EVERY, flags: BTreeMap::new() };
+        Self { target: watch::Sender::new(destination.map(target)), ..Self::default() }
     }
 
     /// None if the cluster has no bucket; an error if this member cannot use it.
     pub(crate) fn current(&self) -> anyhow::Result<Option<Destination>> {
-        self.state.borrow().clone().transpose().map_err(|problem| anyhow!(problem))
+        if let Some(target) = &*self.target.borrow() {
+            return Ok(Some(target.destination.clone()));
+        }
+        self.health().and_then(|health| health.problem).map_or(Ok(None), |problem| Err(anyhow!(problem)))
     }
 
     /// A rehearsal only reads the bucket.
     pub fn is_rehearsal(&self) -> bool {
         self.is_rehearsal
+    }
+
+    /// Zero without a bucket.
+    pub fn freshness(&self) -> Freshness {
+        self.health().and_then(|health| health.freshness).unwrap_or_default()
+    }
+
+    pub(crate) fn health(&self) -> Option<Health> {
+        self.health.lock().clone()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Target>> {
+        self.target.subscribe()
     }
 }

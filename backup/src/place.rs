@@ -26,6 +26,14 @@ pub(crate) enum Place {
     Bucket(Bucket),
 }
 
+/// How far the log after a snapshot goes in a bucket.
+pub(crate) struct LogReach {
+    /// Up to the next snapshot; for the latest, without a gap.
+    pub(crate) is_complete: bool,
+    /// When the last object before a gap was written.
+    pub(crate) written_at: Option<Timestamp>,
+}
+
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -128,6 +136,26 @@ impl Place {
         Ok(log.iter().map(|file| file.modified).chain(latest.completed_at).max().unwrap_or_default())
     }
 
+    /// For each of the snapshots of one series in a bucket, by the names of the log's objects.
+    pub(crate) async fn log_reaches(&self, backups: &[Backup]) -> anyhow::Result<Vec<LogReach>> {
+        let Some(first) = backups.first() else { return Ok(Vec::new()) };
+        let files = self.log_from(&first.series, first.position.index).await?;
+        let chunks: Vec<Chunk> = files.iter().filter_map(|file| Chunk::parse(&file.name)).collect();
+
+        let reach = |(number, backup): (usize, &Backup)| {
+            let through = backups.get(number + 1).map(|next| next.position.index);
+            let (taken, gap) = catalog::contiguous(&chunks, backup.position.index + 1, through.unwrap_or(u64::MAX));
+            let end = taken.last().map_or(backup.position.index, |chunk| chunk.last.index);
+            let last_file = chunks.iter().zip(&files).find(|(chunk, _)| Some(*chunk) == taken.last());
+
+            LogReach {
+                is_complete: through.map_or(gap.is_none(), |through| end >= through),
+                written_at: last_file.map(|(_, file)| file.modified),
+            }
+        };
+        Ok(backups.iter().enumerate().map(reach).collect())
+    }
+
     /// The manifest goes first, so that what an interruption leaves is not taken for a backup.
     pub(crate) async fn remove(&self, backup: &Backup) -> anyhow::Result<()> {
         self.delete(&backup.file(MANIFEST)).await?;
@@ -154,7 +182,7 @@ impl Place {
             (Self::Bucket(bucket), _) => {
                 let chunks = bucket.list(&folder, None).try_filter_map(|file| future::ok(Chunk::parse(&file.name)));
                 let old =
-                    chunks.try_take_while(move |chunk| future::ok(index.is_none_or(|kept| chunk.last.index < kept)));
+                    chunks.try_filter(move |chunk| future::ready(index.is_none_or(|kept| chunk.last.index < kept)));
                 let delete = |chunk| {
                     let name = format!("{folder}/{chunk}");
                     async move { bucket.delete(&name).await }

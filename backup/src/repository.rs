@@ -1,11 +1,12 @@
 //! Reads backups: lists them, and finds what a restore to some point needs.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use quorate_env::{Clock, blocking};
-use quorate_raft_store::backup::{self, BackupError, LogSpan, SnapshotPosition, Until};
+use quorate_raft_store::backup::{self, BUMP_REVISION, BackupError, LogSpan, SnapshotPosition, Until};
 
 use crate::Damaged;
 use crate::bucket::{Bucket, BucketSettings};
@@ -77,6 +78,30 @@ impl Repository {
         Ok(all)
     }
 
+    /// For each snapshot of a series, the time up to which its log goes.
+    #[doc(hidden)]
+    pub async fn log_ends(&self, series: &Listed) -> anyhow::Result<Vec<Option<Timestamp>>> {
+        let planned = series.backups().skip(1).map(|next| next.position.taken_at).chain([series.last_written]);
+        if matches!(self.0, Place::Directory(_)) {
+            return Ok(planned.map(Some).collect());
+        }
+
+        let reaches = self.0.log_reaches(&series.backups().cloned().collect::<Vec<_>>()).await?;
+        Ok(planned.zip(reaches).map(|(end, reach)| reach.is_complete.then_some(end).or(reach.written_at)).collect())
+    }
+
+    /// The size of a series' latest snapshot and of the log after it.
+    #[doc(hidden)]
+    pub async fn size(&self, series: &Listed) -> anyhow::Result<u64> {
+        let log = self.0.log_from(&series.latest.series, series.latest.position.index).await?;
+        Ok(series.latest.bytes + log.iter().map(|file| file.bytes).sum::<u64>())
+    }
+
+    #[doc(hidden)]
+    pub async fn setup(&self, backup: &Backup, keys: &Keys) -> anyhow::Result<Setup> {
+        Ok(self.0.manifest(backup, keys).await?.0.setup)
+    }
+
     /// Fetches the latest intact snapshot before `until` and the log after it, into `scratch` where they are not files.
     /// `cluster` is the beginning of an id.
     pub async fn prepare(
@@ -140,11 +165,12 @@ impl Repository {
         scratch: &Path,
     ) -> anyhow::Result<(PathBuf, End)> {
         let (folder, broken) = self.0.fetch_log(backup, through, keys, scratch).await?;
+        let expired = (!backup.has_log()).then(|| "a daily or weekly snapshot is kept without its log".to_owned());
         let (keys, SnapshotPosition { index, taken_at, .. }) = (keys.clone(), backup.position);
         blocking(move || {
             let reach = backup::reach(&folder, index + 1, through, &|id, _| keys.find(id));
             let at = reach.at.map_or(taken_at, |at| at.max(taken_at));
-            let broken = reach.broken.map(|error| format!("{:#}", anyhow::Error::new(error))).or(broken);
+            let broken = reach.broken.map(|error| format!("{:#}", anyhow::Error::new(error))).or(expired).or(broken);
             Ok((folder, End { index: reach.last.map_or(index, |last| last.index), at, broken }))
         })
         .await
@@ -205,7 +231,7 @@ fn is_before(backup: &Backup, until: Until) -> bool {
     }
 }
 
-/// The latest series that began before `until`. Clusters that wrote to one place at the same time are not guessed between.
+/// The latest series that began before `until`. Among several clusters it is chosen only if it succeeds all the others.
 pub(crate) fn choose<'a>(all: &'a [Listed], until: Until, cluster: Option<&str>) -> anyhow::Result<&'a Listed> {
     ensure!(!all.is_empty(), "there are no backups there; check the URL or the directory");
     let wanted = cluster.unwrap_or_default();
@@ -220,9 +246,25 @@ pub(crate) fn choose<'a>(all: &'a [Listed], until: Until, cluster: Option<&str>)
     let is_rival = |other: &&Listed| {
         other.latest.cluster() != chosen.latest.cluster() && Some(other.last_written) > chosen.first().completed_at
     };
-    if let Some(other) = candidates.find(is_rival) {
+    if let Some(other) = candidates.clone().find(is_rival) {
         let (one, other) = (chosen.latest.cluster(), other.latest.cluster());
         bail!("clusters {one} and {other} both wrote backups there at the same time; choose one with --cluster");
     }
+
+    let mut seen = BTreeSet::from([chosen.latest.cluster()]);
+    let mut others = candidates.rev().filter(|other| seen.insert(other.latest.cluster()));
+    if let Some(other) = others.find(|other| !succeeds(&chosen.latest, &other.latest)) {
+        bail!(
+            "cluster {} wrote last, but may be a new or emptied one in the place of cluster {}; choose one with --cluster",
+            chosen.latest.cluster(),
+            other.latest.cluster()
+        );
+    }
     Ok(chosen)
+}
+
+/// Each restore raises the revisions, so they count a cluster's restores. A new cluster has had none.
+fn succeeds(later: &Backup, earlier: &Backup) -> bool {
+    let restores = |backup: &Backup| backup.position.revision.0 / BUMP_REVISION;
+    restores(later) > restores(earlier) && later.bytes >= earlier.bytes / 2
 }

@@ -59,8 +59,7 @@ impl Lab {
     fn start(&self, interval: Duration, recovery_keys: &[u8]) -> Scope {
         let setup = Setup { pki: [("ca.key".to_owned(), MARK.to_owned())].into(), ..Setup::default() };
         let upload = Some(Upload { bucket: self.bucket(), keys: keys(recovery_keys) });
-        let config =
-            Config { data_dir: self.home.path().to_owned(), disk_percent: 10, interval, keep: 2, upload, setup };
+        let config = Config::new(self.home.path().to_owned(), 10, interval, 2, upload, setup);
         let scope = Scope::root("backups");
         self.store.report_backups(Vec::new());
         Backups::start(config, self.store.clone(), self.env.clone(), drop, &scope);

@@ -1,31 +1,44 @@
-//! The credentials of a bucket. A file is read for each request, so that it can be replaced while a member runs.
+//! The credentials of a bucket. They can be replaced while it is in use.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
+use parking_lot::Mutex;
 use quorate_env::blocking;
+use serde::{Deserialize, Serialize};
 
 use crate::keys::read_private;
 
 const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
-/// A file, or else the environment.
-#[derive(Clone, Debug)]
-pub(super) struct Source(Option<PathBuf>);
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Credentials {
+    key_id: String,
+    secret_key: String,
+    token: Option<String>,
+}
 
-impl Source {
-    pub(super) fn open(file: Option<PathBuf>) -> anyhow::Result<Self> {
-        let source = Self(file);
-        source.read()?;
-        Ok(source)
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
     }
+}
 
-    fn read(&self) -> anyhow::Result<AwsCredential> {
-        let Some(path) = &self.0 else {
+#[derive(Clone, Debug)]
+pub(crate) enum CredentialSource {
+    /// A file, or else the environment, which is read for each request.
+    Local(Option<PathBuf>),
+    Shared(Arc<Mutex<Credentials>>),
+}
+
+impl Credentials {
+    pub(crate) fn read(file: Option<&Path>) -> anyhow::Result<Self> {
+        let Some(path) = file else {
             return credential(|name| std::env::var(name).ok())
                 .context("the bucket needs credentials: pass --s3-credentials-file, or set them in the environment");
         };
@@ -36,19 +49,21 @@ impl Source {
 }
 
 #[async_trait::async_trait]
-impl CredentialProvider for Source {
+impl CredentialProvider for CredentialSource {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let source = self.clone();
-        let read = blocking(move || source.read()).await;
-        read.map(Arc::new)
+        let read = match self.clone() {
+            Self::Local(file) => blocking(move || Credentials::read(file.as_deref())).await,
+            Self::Shared(current) => Ok(current.lock().clone()),
+        };
+        read.map(|Credentials { key_id, secret_key, token }| Arc::new(AwsCredential { key_id, secret_key, token }))
             .map_err(|error| object_store::Error::Generic { store: "S3", source: format!("{error:#}").into() })
     }
 }
 
 /// The profile `default` of the AWS CLI's file, or lines of `NAME=VALUE` without a profile.
-fn parse(text: &str) -> anyhow::Result<AwsCredential> {
+fn parse(text: &str) -> anyhow::Result<Credentials> {
     let (mut values, mut is_default) = (BTreeMap::new(), true);
     let lines = (1..).zip(text.lines().map(str::trim));
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';'])) {
@@ -64,7 +79,7 @@ fn parse(text: &str) -> anyhow::Result<AwsCredential> {
     credential(|name| values.get(name).map(|value| (*value).to_owned())).context("in the profile [default]")
 }
 
-fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<AwsCredential> {
+fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<Credentials> {
     let [key_id, secret_key, token] = NAMES.map(|name| {
         let value = value_of(name).filter(|value| !value.is_empty());
         // Two of them go into headers.
@@ -73,7 +88,7 @@ fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<AwsCr
         Ok(value)
     });
     let required = |value: Option<String>, name| value.with_context(|| format!("{name} is not set"));
-    Ok(AwsCredential {
+    Ok(Credentials {
         key_id: required(key_id?, NAMES[0])?,
         secret_key: required(secret_key?, NAMES[1])?,
         token: token?,

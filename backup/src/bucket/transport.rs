@@ -1,6 +1,5 @@
 //! Gives the S3 library our HTTP client and our cryptography, so that the binary has one of each.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +19,9 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
+use super::Connection;
+use super::errors::WrongRegion;
+
 /// A request and its answer each have this long, and more for their size.
 const BASE_LIMIT: Duration = Duration::from_secs(10);
 /// The slowest link that a transfer is waited for.
@@ -31,18 +33,17 @@ const MAX_ANSWER_BYTES: usize = 128 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
     client: Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
+    region: String,
     clock: Clock,
 }
 
 impl Transport {
-    pub(super) fn new(is_tls: bool, ca_file: Option<&Path>, clock: Clock) -> anyhow::Result<Self> {
+    pub(super) fn new(connection: &Connection, clock: Clock) -> anyhow::Result<Self> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let tls = match ca_file {
-            Some(path) => {
-                tls.with_root_certificates(roots(path).with_context(|| format!("--s3-ca-file {}", path.display()))?)
-            }
-            None if is_tls => {
+        let tls = match &connection.ca_pem {
+            Some(pem) => tls.with_root_certificates(roots(pem).context("--s3-ca-file")?),
+            None if connection.is_tls() => {
                 tls.with_native_roots().context("this machine has no CAs; install them, or pass --s3-ca-file")?
             }
             None => tls.with_root_certificates(RootCertStore::empty()),
@@ -52,13 +53,25 @@ impl Transport {
         tcp.set_nodelay(true);
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
         let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), clock })
+        Ok(Self {
+            client: Client::builder(TokioExecutor::new()).build(connector),
+            region: connection.region.clone(),
+            clock,
+        })
+    }
+
+    /// The S3 library drops the headers of a refusal.
+    fn wrong_region(&self, answer: &http::response::Parts) -> Option<WrongRegion> {
+        let region = answer.headers.get("x-amz-bucket-region")?.to_str().ok()?;
+        let is_refusal = answer.status.is_redirection() || answer.status == http::StatusCode::BAD_REQUEST;
+
+        (is_refusal && !region.is_empty() && region != self.region).then(|| WrongRegion(region.to_owned()))
     }
 }
 
-fn roots(path: &Path) -> anyhow::Result<RootCertStore> {
+fn roots(pem: &str) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(&std::fs::read(path)?) {
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         roots.add(certificate?)?;
     }
     ensure!(!roots.is_empty(), "it holds no certificate in PEM");
@@ -86,6 +99,9 @@ impl HttpService for Transport {
         let answer = self.clock.timeout(sending, self.client.request(request)).await.map_err(|_| late(sending))?;
         // All our requests are idempotent.
         let (head, body) = answer.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?.into_parts();
+        if let Some(wrong) = self.wrong_region(&head) {
+            return Err(HttpError::new(HttpErrorKind::Unknown, wrong));
+        }
         let length = head.headers.get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let reading = limit(length.unwrap_or(1 << 20));
         let body = self.clock.timeout(reading, Limited::new(body, MAX_ANSWER_BYTES).collect()).await;

@@ -17,8 +17,6 @@ use crate::catalog::{Chunk, Series};
 use crate::directory::{self, SEGMENT_BYTES};
 use crate::place::Place;
 
-/// With the time of one request, this is how much of the latest writes a backup may lack.
-const COPY_EVERY: Duration = Duration::from_secs(1);
 /// The disk is measured again after so many bytes, or so long.
 const MEASURE_BYTES: u64 = 4 << 20;
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
@@ -77,7 +75,7 @@ impl<'a> Shipper<'a> {
                     }
                     self.keeper.status.lock().log_copied((next >= log.end).then_some(started), next);
                     if next >= log.end {
-                        env.clock.sleep_until(started + COPY_EVERY).await;
+                        env.clock.sleep_until(started + self.keeper.copy_every).await;
                     }
                 }
                 Err(error) => {
@@ -107,6 +105,7 @@ impl<'a> Shipper<'a> {
             Place::Directory(root) => self.append(root.join(self.series.log()), first, blocks).await?,
             Place::Bucket(bucket) => {
                 let name = format!("{}/{}", self.series.log(), Chunk { first, last });
+                self.keeper.pause_for_newer_key().await?;
                 bucket.put(&name, keys.seal(&name, &blocks)?).await?;
             }
         }

@@ -11,13 +11,14 @@ use quorate_raft_store::backup::{Landing, Snapshot, SnapshotPosition};
 use tokio::sync::watch;
 
 use super::shipper::Shipped;
-use super::{Backups, Keeper, RETRY_FIRST, Start};
+use super::{Backups, Keeper, RETRY_FIRST, Start, audit};
 use crate::Damaged;
 use crate::bucket::{Bucket, PART_BYTES};
-use crate::catalog::{self, Backup, MANIFEST, SNAPSHOT, Series, VERIFIED};
+use crate::catalog::{self, Backup, MANIFEST, PRUNED, SNAPSHOT, Series, VERIFIED};
 use crate::directory::{self, Usage};
 use crate::manifest::Manifest;
 use crate::place::Place;
+use crate::retention::Keep;
 use crate::scratch::{Job, ScratchDir};
 
 /// How long after their last verification the backups of an earlier cluster stay in the data directory.
@@ -54,17 +55,18 @@ pub(super) struct Snapshots<'a> {
     retry: Backoff,
     has_verified: bool,
     must_prune: bool,
+    must_audit: bool,
 }
 
 impl<'a> Snapshots<'a> {
     pub(super) fn new(keeper: &'a Keeper, start: &'a Start, shipped: watch::Receiver<Shipped>) -> Self {
-        let Backups { config, env, .. } = &*keeper.backups;
+        let env = &keeper.backups.env;
         let now = env.clock.now();
         Self {
             keeper,
             series: &start.series,
             shipped,
-            look_every: LOOK_EVERY.min(config.interval / 8),
+            look_every: LOOK_EVERY.min(keeper.retention.interval / 8),
             latest: None,
             is_outdated: start.is_outdated,
             log_bytes_before: 0,
@@ -72,9 +74,10 @@ impl<'a> Snapshots<'a> {
             verify_due: now,
             verify_rests_until: now,
             snapshot_rests_until: now,
-            retry: Backoff::new(RETRY_FIRST, RETRY_MAX.min(config.interval), env.random.clone()),
+            retry: Backoff::new(RETRY_FIRST, RETRY_MAX.min(keeper.retention.interval), env.random.clone()),
             has_verified: false,
             must_prune: true,
+            must_audit: false,
         }
     }
 
@@ -127,6 +130,10 @@ impl<'a> Snapshots<'a> {
         if self.snapshot_due <= self.now() || is_early {
             self.snapshot_step().await?;
         }
+        if std::mem::take(&mut self.must_audit) {
+            let audited = Box::pin(audit::run(self.keeper, self.series)).await;
+            self.keeper.status.lock().audit_problem = audited.err().map(|error| format!("{error:#}"));
+        }
         pruned.map(|()| self.keeper.status.lock().prune_problem = None)
     }
 
@@ -140,13 +147,14 @@ impl<'a> Snapshots<'a> {
         };
         if let Some(found) = latest.filter(|_| self.latest.is_none()) {
             // Only here does the wall clock count, and a wrong one costs at most an early snapshot.
-            let Backups { config, env, .. } = &*self.keeper.backups;
+            let env = &self.keeper.backups.env;
+            let interval = self.keeper.retention.interval;
             let left =
                 |period: Duration, since| period.saturating_sub(env.clock.wall().duration_since(since).unsigned_abs());
-            let verify_in = found.verified_at.map(|at| left(config.interval / 2, at)).unwrap_or_default();
+            let verify_in = found.verified_at.map(|at| left(interval / 2, at)).unwrap_or_default();
             self.verify_due = self.now() + verify_in.max(self.look_every * LOOKS_TO_SETTLE);
             if !self.is_outdated {
-                self.snapshot_due = self.now() + left(config.interval, found.position.taken_at);
+                self.snapshot_due = self.now() + left(interval, found.position.taken_at);
             }
         }
         self.latest = latest.cloned();
@@ -176,8 +184,7 @@ impl<'a> Snapshots<'a> {
     }
 
     fn rest_after(&self, started: Instant) -> Instant {
-        let rest =
-            (self.now().saturating_duration_since(started) * REST_FACTOR).min(self.keeper.backups.config.interval);
+        let rest = (self.now().saturating_duration_since(started) * REST_FACTOR).min(self.keeper.retention.interval);
         self.now() + rest
     }
 
@@ -198,7 +205,7 @@ impl<'a> Snapshots<'a> {
             self.verify_due = self.now() + self.look_every * LOOKS_TO_SETTLE;
         }
         (self.latest, self.log_bytes_before) = (Some(taken), log_bytes);
-        self.snapshot_due = started + self.keeper.backups.config.interval;
+        self.snapshot_due = started + self.keeper.retention.interval;
         self.keeper.status.lock().ended = None;
         self.refresh().await
     }
@@ -219,13 +226,14 @@ impl<'a> Snapshots<'a> {
         let keys = self.keeper.keys().await?;
         let mut snapshot = store.snapshot_under(&keys.writer)?;
         let first = snapshot.next().await?.unwrap_or_default();
+        self.keeper.pause_for_newer_key().await?;
         let position = SnapshotPosition::of(&first).context("the snapshot has no header")?;
         let name = self.series.file(position, SNAPSHOT);
         let (bytes, sha256) = match place {
             Place::Directory(root) => self.write(root.join(name), first, snapshot).await?,
             Place::Bucket(bucket) => upload(bucket, &name, first, snapshot).await?,
         };
-        let manifest = serde_json::to_vec(&Manifest { sha256, bytes, setup: self.keeper.setup() })?;
+        let manifest = serde_json::to_vec(&Manifest { sha256, bytes, setup: self.keeper.setup.clone() })?;
         let name = self.series.file(position, MANIFEST);
         place.put(&name, keys.seal(&name, &manifest)?).await?;
         let listed = place.complete(self.series).await?.into_iter().find(|backup| backup.position == position);
@@ -267,8 +275,9 @@ impl<'a> Snapshots<'a> {
         match verified {
             Ok(()) => {
                 tracing::debug!(destination = %self.keeper.place, "a trial restore has verified the backups");
-                self.verify_due = self.now() + self.keeper.backups.config.interval / 2;
+                self.verify_due = self.now() + self.keeper.retention.interval / 2;
                 (self.has_verified, self.must_prune) = (true, true);
+                self.must_audit |= latest.verified_at.is_none() && matches!(self.keeper.place, Place::Bucket(_));
                 self.keeper.status.lock().verify_problem = None;
                 self.refresh().await
             }
@@ -298,7 +307,10 @@ impl<'a> Snapshots<'a> {
         let live = backups.store.digest().await?;
         let copied = self.shipped.wait_for(|shipped| shipped.next > live.index || shipped.is_cut);
         let copied = async { copied.await.is_ok_and(|shipped| shipped.next > live.index) };
-        ensure!(backups.env.clock.timeout(LOG_LIMIT, copied).await == Ok(true), "its log is behind");
+        ensure!(
+            backups.env.clock.timeout(LOG_LIMIT + self.keeper.copy_every, copied).await == Ok(true),
+            "its log is behind"
+        );
         let (manifest, _is_current) = place.manifest(latest, &keys).await?;
         let snapshot = place.fetch_snapshot(latest, manifest.bytes, scratch.path()).await?;
         let (log, broken) = place.fetch_log(latest, live.index, &keys, scratch.path()).await?;
@@ -364,7 +376,7 @@ impl<'a> Snapshots<'a> {
             .is_some_and(|usage| usage.expect_room(self.reserve(usage) + usage.budget / 10).is_err()))
     }
 
-    /// Beyond the number to keep, and on a disk also beyond its share.
+    /// Beyond the retention, and on a disk also beyond its share.
     async fn prune(&mut self) -> anyhow::Result<()> {
         if !self.must_prune && !self.lacks_space().await? {
             return Ok(());
@@ -388,24 +400,38 @@ impl<'a> Snapshots<'a> {
         let spared: Vec<Series> = all.iter().filter(is_spared).map(|backup| backup.series.clone()).collect();
         all.retain(|backup| !spared.contains(&backup.series));
         series.retain(|series| !spared.contains(series));
-        let mut kept = &all[..];
-        for backup in catalog::expendable(&all) {
-            let complete = kept.iter().filter(|backup| backup.completed_at.is_some()).count();
-            if backup.completed_at.is_some()
-                && complete <= self.keeper.backups.config.keep
-                && !self.lacks_space().await?
-            {
-                break;
-            }
-            place.remove(backup).await?;
-            kept = &kept[1..];
-            place.remove_log(&backup.series, oldest_index(kept, &backup.series)).await?;
-        }
-        // What an interruption has left, and series that never got a snapshot.
-        for series in series.iter().filter(|series| *series != self.series && oldest_index(kept, series).is_none()) {
-            place.remove_log(series, None).await?;
-        }
+        self.expire(&series, &all).await?;
         self.must_prune = false;
+        Ok(())
+    }
+
+    async fn expire(&self, series: &[Series], all: &[Backup]) -> anyhow::Result<()> {
+        let place = &self.keeper.place;
+        let expendable = catalog::expendable(all);
+        let mut with_log = all;
+
+        for (backup, keep) in expendable.iter().zip(self.keeper.retention.plan(all)) {
+            match keep {
+                Keep::WithLog if !self.lacks_space().await? => break,
+                Keep::WithLog | Keep::Nothing => place.remove(backup).await?,
+                Keep::SnapshotOnly if backup.has_log() => place.put(&backup.file(PRUNED), Bytes::new()).await?,
+                Keep::SnapshotOnly => {}
+            }
+            with_log = &with_log[1..];
+
+            // The space that this frees decides about the next snapshot.
+            if matches!(place, Place::Directory(_)) {
+                place.remove_log(&backup.series, oldest_index(with_log, &backup.series)).await?;
+            }
+        }
+
+        // This includes what an interruption has left, and series that never got a snapshot.
+        for series in series {
+            let oldest = oldest_index(with_log, series);
+            if oldest.is_some() || series != self.series {
+                place.remove_log(series, oldest).await?;
+            }
+        }
         Ok(())
     }
 }

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use quorate_env::clock::Instant;
 use quorate_raft_store::backup::BackupReport;
 
+use super::Keeper;
 use crate::directory::NoRoom;
 
 /// A destination that has lacked committed writes for so long is reported, although nothing has failed yet.
@@ -47,9 +48,9 @@ pub(super) struct Status {
     pub(super) snapshot_problem: Option<String>,
     pub(super) verify_problem: Option<String>,
     pub(super) prune_problem: Option<String>,
+    pub(super) audit_problem: Option<String>,
     /// Why the last series ended, until the next one has a snapshot.
     pub(super) ended: Option<String>,
-    was_failing: bool,
 }
 
 impl Status {
@@ -71,23 +72,28 @@ impl Status {
 
     pub(super) fn end_series(&mut self, why: String) {
         let verify_problem = self.verify_problem.take();
-        let (caught_up, was_failing) = (self.caught_up, self.was_failing);
-        *self = Self { caught_up, was_failing, verify_problem, ended: Some(why), ..Self::default() };
+        *self = Self { caught_up: self.caught_up, verify_problem, ended: Some(why), ..Self::default() };
     }
 
     /// None while this member does not write to the destination.
-    pub(super) fn report(&mut self, destination: String, now: Instant) -> Option<(BackupReport, Option<Notice>)> {
+    pub(super) fn report(&self, keeper: &Keeper, now: Instant) -> Option<BackupReport> {
         let lag = now.saturating_duration_since(self.caught_up?);
-        let slow = (lag > LAG_LIMIT).then(|| format!("the destination is too slow, and {} s behind", lag.as_secs()));
-        let problems =
-            [&self.log_problem, &self.snapshot_problem, &self.verify_problem, &self.ended, &slow, &self.prune_problem];
+        let slow = (lag > LAG_LIMIT + keeper.copy_every)
+            .then(|| format!("the destination is too slow, and {} s behind", lag.as_secs()));
+        let problems = [
+            &self.log_problem,
+            &self.snapshot_problem,
+            &self.verify_problem,
+            &self.ended,
+            &slow,
+            &self.prune_problem,
+            &self.audit_problem,
+        ];
         let problem = problems.into_iter().flatten().next().cloned();
-        let has_changed = std::mem::replace(&mut self.was_failing, problem.is_some()) != problem.is_some();
-        let notice = has_changed.then(|| Notice { destination: destination.clone(), problem: problem.clone() });
         let mut report = BackupReport::default();
-        (report.destination, report.problem) = (destination, problem.unwrap_or_default());
+        (report.destination, report.problem) = (keeper.place.to_string(), problem.unwrap_or_default());
         report.restorable_to = self.snapshot_time.map(|taken| self.log_time.map_or(taken, |at| at.max(taken)));
         report.verified_at = self.verified_at;
-        Some((report, notice))
+        Some(report)
     }
 }
