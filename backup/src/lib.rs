@@ -36,6 +36,7 @@ mod retention;
 pub mod scratch;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 pub use bucket::{BucketSettings, BucketUrl};
 pub use catalog::Backup;
@@ -49,6 +50,8 @@ pub use repository::{Listed, Prepared, Repository};
 #[doc(hidden)]
 pub use retention::Retention;
 pub use scratch::ScratchDir;
+#[doc(hidden)]
+pub use volumes::{VolumeBucket, VolumeObject};
 
 /// The folder of a data directory that holds its backups.
 pub const DIRECTORY: &str = "backups";

@@ -55,6 +55,8 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-scenario", leaf.into_iter().chain(["quorate-lab", "quorate-terminal"]).collect()),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
+        ("quorate-restic", BTreeSet::from(leaf)),
+        ("quorate-volume-backups", leaf.into_iter().chain(["quorate-backup", "quorate-restic"]).collect()),
         ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         (
             "quorate-apiserver-encryption",
@@ -64,11 +66,12 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-scheduler", leaf.into_iter().chain(["quorate-cel"]).collect()),
         ("quorate-controllers", BTreeSet::from(leaf)),
         ("quorate-node-network", BTreeSet::from(leaf)),
-        ("quorate-node", leaf.into_iter().chain(["quorate-node-network"]).collect()),
+        ("quorate-node", leaf.into_iter().chain(["quorate-node-network", "quorate-restic"]).collect()),
         (
             "quorate-operations",
             leaf.into_iter()
                 .chain(["quorate-raft-store", "quorate-apiserver", "quorate-apiserver-encryption", "quorate-terminal"])
+                .chain(["quorate-restic"])
                 .collect(),
         ),
         ("quorate-federation", BTreeSet::from(leaf)),
@@ -102,6 +105,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-terminal",
                 "quorate-console",
                 "quorate-backup",
+                "quorate-volume-backups",
                 "quorate-reflector",
                 "quorate-raft-store-server",
                 "quorate-apiserver-encryption",

@@ -1,0 +1,242 @@
+//! Publishes the schedule: the due volumes on each Node, and a condition on each claim. It never waits for the bucket.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
+use kube::Api;
+use parking_lot::Mutex;
+use quorate_reflector::client::{Client, Error, Request, text};
+use quorate_reflector::{Config, Event};
+use quorate_restic::protocol::{BEGIN, FINISH, GROUP, LOCATE, PROXY, RESOURCE};
+use quorate_restic::record::{CONDITION, Condition, DUE, INTERVAL, Record};
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+
+use crate::leader::{CLAIMS, Leader, NODES};
+use crate::routes::Routes;
+use crate::volume::{Claim, Policy, Volume, annotation};
+use crate::{inventory, maintenance, schedule};
+
+/// Between two passes while nothing changes.
+const TICK: Duration = Duration::from_secs(2);
+/// Between two passes at least.
+const PAUSE: Duration = Duration::from_millis(250);
+const WATCH_RETRY: Duration = Duration::from_secs(1);
+/// The role and the Nodes are not watched, so they are written again after this.
+const RESYNC: Duration = Duration::from_secs(30);
+const MAX_DUE_PER_NODE: usize = 32;
+const ROLE: &str = "quorate:volume-backups";
+
+/// Serves `routes` and runs the background tasks until it is dropped.
+pub fn run(leader: Leader, routes: &Routes) -> BoxFuture<'static, ()> {
+    let leader = Arc::new(leader);
+    *routes.leader.lock() = Arc::downgrade(&leader);
+
+    Box::pin(async move {
+        let controller = Controller {
+            leader: &leader,
+            volumes: Mutex::default(),
+            claims: Mutex::default(),
+            intervals: Mutex::default(),
+            changed: Notify::new(),
+        };
+        let api = &leader.api;
+        let interval = |class: &Value| annotation(class, INTERVAL).map(str::to_owned);
+
+        let tasks = [
+            controller.follow(watch::<PersistentVolume>(api), &controller.volumes, Volume::read).boxed(),
+            controller.follow(watch::<PersistentVolumeClaim>(api), &controller.claims, Claim::read).boxed(),
+            controller.follow(watch::<StorageClass>(api), &controller.intervals, interval).boxed(),
+            controller.run().boxed(),
+            inventory::follow_catalogs(&leader).boxed(),
+            inventory::sweep_periodically(&leader).boxed(),
+            maintenance::run(&leader).boxed(),
+        ];
+        futures::future::join_all(tasks).await;
+    })
+}
+
+type Events = BoxStream<'static, Result<Event<Value>, quorate_reflector::Error>>;
+/// By namespace and name. None until the first list is complete.
+type Cache<T> = Mutex<Option<BTreeMap<(String, String), T>>>;
+
+fn watch<K: kube::Resource<DynamicType = ()>>(api: &Client) -> Events {
+    quorate_reflector::watcher_with(Api::<K>::all(api.kube().clone()), Config::default(), |json| {
+        serde_json::from_slice(json)
+    })
+}
+
+struct Controller<'a> {
+    leader: &'a Leader,
+    volumes: Cache<Volume>,
+    claims: Cache<Claim>,
+    intervals: Cache<Option<String>>,
+    changed: Notify,
+}
+
+/// A volume that has or wants backups.
+struct Subject {
+    volume: Volume,
+    policy: Policy,
+    claim: Option<Claim>,
+}
+
+impl Controller<'_> {
+    async fn follow<T>(&self, mut events: Events, cache: &Cache<T>, read: fn(&Value) -> T) {
+        let key = |object: &Value| {
+            (text(object, "/metadata/namespace").to_owned(), text(object, "/metadata/name").to_owned())
+        };
+        let mut listed = BTreeMap::new();
+
+        while let Some(event) = events.next().await {
+            match event {
+                Ok(Event::Init) => listed.clear(),
+                Ok(Event::InitApply(object)) => drop(listed.insert(key(&object), read(&object))),
+                Ok(Event::InitDone) => *cache.lock() = Some(std::mem::take(&mut listed)),
+                Ok(Event::Apply(object)) => {
+                    drop(cache.lock().get_or_insert_default().insert(key(&object), read(&object)))
+                }
+                Ok(Event::Delete(object)) => drop(cache.lock().get_or_insert_default().remove(&key(&object))),
+                Err(error) => {
+                    tracing::debug!(%error, "a watch for volume backups was interrupted");
+                    self.leader.api.env().clock.sleep(WATCH_RETRY).await;
+                }
+            }
+            self.changed.notify_one();
+        }
+    }
+
+    async fn run(&self) {
+        let clock = &self.leader.api.env().clock;
+        let mut published = BTreeMap::new();
+        let mut resync_at = clock.now();
+
+        loop {
+            let subjects = self.subjects().unwrap_or_default();
+            let volumes = subjects.iter().map(|subject| (subject.volume.clone(), subject.policy.clone()));
+            self.leader.volumes.send_replace(Arc::new(volumes.collect()));
+
+            let is_resync = !subjects.is_empty() && clock.now() >= resync_at;
+            if is_resync {
+                resync_at = clock.now() + RESYNC;
+                if let Err(error) = self.authorize_nodes().await {
+                    tracing::warn!(%error, "cannot grant nodes the role {ROLE}");
+                }
+            }
+
+            self.publish_due(&subjects, &mut published, is_resync).await;
+            for subject in &subjects {
+                if let Err(error) = self.publish_condition(subject).await {
+                    tracing::debug!(volume = subject.volume.name, %error, "cannot set the claim's backup condition");
+                }
+            }
+
+            clock.sleep(PAUSE).await;
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = clock.sleep(TICK), if !subjects.is_empty() || !published.is_empty() => {}
+            }
+        }
+    }
+
+    /// Requested backups come first, then the volumes whose last attempt is oldest.
+    fn subjects(&self) -> Option<Vec<Subject>> {
+        let volumes = self.volumes.lock();
+        let claims = self.claims.lock();
+        let intervals = self.intervals.lock();
+
+        let mut subjects = Vec::new();
+        for volume in volumes.as_ref()?.values() {
+            let claim = claims.as_ref()?.get(&(volume.claim_namespace.clone(), volume.claim_name.clone()));
+            let claim = claim.filter(|claim| claim.uid == volume.claim_uid);
+            let interval = intervals.as_ref()?.get(&(String::new(), volume.class.clone())).and_then(Option::as_deref);
+            let policy = Policy::of(volume, claim, interval);
+
+            let has_traces = volume.record != Record::default() || claim.is_some_and(|claim| claim.condition.is_some());
+            if has_traces || volume.has_open_request() || policy != Policy::default() {
+                let policy = if self.leader.offsite.is_rehearsal() { Policy::default() } else { policy };
+                subjects.push(Subject { volume: volume.clone(), policy, claim: claim.cloned() });
+            }
+        }
+
+        subjects.sort_by_key(|Subject { volume, .. }| {
+            let failed = volume.record.failure.as_ref().map(|failure| failure.time);
+            (!volume.has_open_request(), failed.or(volume.record.last.as_ref().map(|last| last.time)))
+        });
+        Some(subjects)
+    }
+
+    /// The routes narrow this to each node's own volumes.
+    async fn authorize_nodes(&self) -> Result<(), Error> {
+        const RBAC: &str = "rbac.authorization.k8s.io";
+        let resources = [BEGIN, FINISH, LOCATE, PROXY].map(|subresource| format!("{RESOURCE}/{subresource}"));
+        let role = json!({
+            "apiVersion": format!("{RBAC}/v1"), "kind": "ClusterRole", "metadata": {"name": ROLE},
+            "rules": [{"apiGroups": [GROUP], "resources": resources, "verbs": ["create", "delete", "get"]}],
+        });
+        let binding = json!({
+            "apiVersion": format!("{RBAC}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": ROLE},
+            "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": ROLE},
+            "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": "system:nodes"}],
+        });
+
+        for (plural, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+            self.leader.api.apply(&format!("/apis/{RBAC}/v1/{plural}/{ROLE}"), ROLE, &object).await?;
+        }
+        Ok(())
+    }
+
+    /// `published` has what this term last wrote to each Node.
+    async fn publish_due(&self, subjects: &[Subject], published: &mut BTreeMap<String, String>, is_resync: bool) {
+        let busy = published.iter().filter(|(_, list)| !list.is_empty());
+        let mut due: BTreeMap<String, Vec<&str>> = busy.map(|(node, _)| (node.clone(), Vec::new())).collect();
+        for Subject { volume, policy, .. } in subjects {
+            let Some(node) = &volume.node else { continue };
+            let names = due.entry(node.clone()).or_default();
+            if names.len() < MAX_DUE_PER_NODE && schedule::is_due(volume, policy, self.leader.now()) {
+                names.push(&volume.name);
+            }
+        }
+        published.retain(|node, _| due.contains_key(node));
+
+        for (node, names) in due {
+            let list = names.join(",");
+            if published.get(&node) == Some(&list) && (list.is_empty() || !is_resync) {
+                continue;
+            }
+
+            let patch = json!({"metadata": {"annotations": {DUE: (!list.is_empty()).then_some(&list)}}});
+            match self.leader.api.patch(&NODES.path("", &node), &patch).await {
+                Err(error) if !error.is_not_found() => tracing::debug!(node, %error, "cannot ask a node for backups"),
+                _ => drop(published.insert(node, list)),
+            }
+        }
+    }
+
+    async fn publish_condition(&self, Subject { volume, policy, claim }: &Subject) -> Result<(), Error> {
+        let wanted = schedule::condition(volume, policy, self.leader.now());
+        let Some(claim) = claim.as_ref().filter(|claim| claim.condition != wanted) else { return Ok(()) };
+
+        let condition = match wanted {
+            None => json!({"type": CONDITION, "$patch": "delete"}),
+            Some(Condition { status, reason, message, last_backup }) => {
+                let time = last_backup.map(|time| time.to_string());
+                let mut condition = json!({"type": CONDITION, "status": status, "reason": reason, "message": message, "lastProbeTime": time});
+                if claim.condition.as_ref().is_none_or(|known| known.status != status) {
+                    condition["lastTransitionTime"] = self.leader.api.now().into();
+                }
+                condition
+            }
+        };
+
+        let path = format!("{}/status", CLAIMS.path(&volume.claim_namespace, &volume.claim_name));
+        let patch = json!({"metadata": {"uid": claim.uid}, "status": {"conditions": [condition]}});
+        self.leader.api.request(&Request::strategic_patch(&path, &patch)).await.map(drop)
+    }
+}
