@@ -98,9 +98,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
         for name, value in headers:
             if name.lower() not in ("content-length", "transfer-encoding", "connection"):
                 self.send_header(name, value)
-        self.send_header("Content-Length", str(len(answer)))
+        self.send_header("Content-Length", dict(headers).get("Content-Length", str(len(answer))))
         self.end_headers()
+        if self.command == "HEAD":
+            return
         self.wfile.write(answer[: len(answer) // 2] if fault == "cut" else answer)
         self.close_connection = fault == "cut"
 
-    do_GET = do_PUT = do_DELETE = serve
+    do_GET = do_HEAD = do_PUT = do_DELETE = serve

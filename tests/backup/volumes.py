@@ -1,0 +1,392 @@
+"""Backups of volumes, with real containers, restic and SeaweedFS: CASE=NAME volumes.py QUORATE IMAGES WEED (as root)
+
+MEGABYTES sets the size of the database's tables.
+"""
+
+import hashlib
+import os
+import re
+import shutil
+import signal
+import socket
+import stat
+import subprocess
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+import bucket
+from harness.commands import attempt, run
+from lan import condition, get, kubectl, lan
+from volumes_cluster import PREFIX, Claim, Cluster, add_key, schedule, until, workload
+
+MANUAL = Path(__file__).resolve().parents[2] / "docs/volume-backups.md"
+MEGABYTES = int(os.environ.get("MEGABYTES", "15"))
+MEGABYTES_PER_SCALE = 15
+MARK = b"q7Zk3xPv9WbY"
+
+
+def fill(root: Path) -> None:
+    """Whatever a volume may hold."""
+    (root / "folder/empty").mkdir(parents=True)
+    (root / "folder/random").write_bytes(os.urandom(3 << 20))
+    (root / "text").write_bytes(MARK)
+    (root / os.fsdecode(b"-odd \xff\nname")).touch()
+    (root / "hard").hardlink_to(root / "text")
+    (root / "outside").symlink_to(Path("key").resolve())
+    (root / "loop").symlink_to("loop")
+    os.mkfifo(root / "fifo")
+    os.mknod(root / "socket", stat.S_IFSOCK | 0o600)
+    os.setxattr(root / "text", "user.kind", b"note")
+    run("truncate", "--size=20M", root / "sparse")
+    os.chown(root, 70, 71)
+    root.chmod(0o2750)
+
+
+def contents(root: Path) -> dict[Path, object]:
+    """A socket means nothing without its process, and restic leaves it out."""
+
+    def describe(path: Path) -> object:
+        found = path.lstat()
+        if path.is_symlink():
+            return path.readlink()
+        data = (hashlib.sha256(path.read_bytes()).hexdigest(), found.st_nlink, found.st_mtime_ns) if path.is_file() else None
+        return (found.st_mode, found.st_uid, found.st_gid, os.listxattr(path), data)
+
+    return {path.relative_to(root): describe(path) for path in [root, *root.rglob("*")] if not path.is_socket()}
+
+
+def stock_restic(volume: str, command: str) -> subprocess.Popen[bytes]:
+    """Runs `command` after the manual's lines that derive the repository and its password."""
+    lines = re.findall(r"^derive\(\).*?^export RESTIC_PASSWORD.*?\n", MANUAL.read_text(), re.MULTILINE | re.DOTALL)[0]
+    variables = {
+        "PATH": os.environ["PATH"],
+        "HOME": os.getcwd(),
+        "AWS_ACCESS_KEY_ID": bucket.KEY,
+        "AWS_SECRET_ACCESS_KEY": bucket.SECRET,
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "url": f"http://127.0.0.1:{bucket.S3_PORT}/test/cluster",
+        "key_file": "key",
+        "volume": volume,
+    }
+    return subprocess.Popen(["bash", "-ec", lines + command], env=variables, stdin=subprocess.PIPE)
+
+
+def stock_restore(volume: str) -> dict[Path, object]:
+    shutil.rmtree("restored", ignore_errors=True)
+    assert stock_restic(volume, "restic --quiet restore --no-lock latest --target restored").wait() == 0
+    return contents(Path("restored", volume))
+
+
+def files() -> Claim:
+    claim = Claim("files")
+    workload("files", [claim])
+    fill(claim.directory())
+    return claim
+
+
+def hang(cluster: Cluster, wanted: str) -> None:
+    """Holds up the requests of that method for restic's packs."""
+    cluster.proxy.requests.clear()
+    cluster.proxy.fault = lambda method, path: "hang" if method == wanted and "/data/" in path else None
+
+
+def await_hang(cluster: Cluster) -> None:
+    until("a request that hangs", lambda: any(cluster.proxy.fault(*request) for request in cluster.proxy.requests))
+
+
+def restic_runs() -> bool:
+    return attempt("pgrep", "--runstates=D,R,S", "--exact", "restic").returncode == 0
+
+
+def backup(cluster: Cluster) -> None:
+    """The setting, the age, a node's rights, pruning, a new key, and stock restic without the cluster."""
+    cluster.start(nodes=1)
+    claim, empty, cache = Claim("files"), Claim("empty"), Claim("cache")
+    workload("files", [claim, empty, cache])
+    fill(claim.directory())
+    kubectl("annotate", "pvc/cache", f"{PREFIX}/backup=false")
+    assert not condition("pvc/files", "BackedUp"), "a bucket alone turns nothing on"
+
+    schedule("hourly")
+    claim.await_condition("InvalidSetting", '"hourly"')
+    schedule("20s")
+    claim.await_condition("Verified")
+    empty.await_condition("Verified")
+    first = claim.record()["last"]
+    until("the next backup", lambda: claim.record()["last"] != first)
+    schedule("1h")
+    assert not bucket.objects(cache.folder()) and not condition("pvc/cache", "BackedUp")
+
+    until("the age in the status", lambda: "claims with a backup: 2; the least recent is default/" in cluster.quorate("status"))
+    answer = attempt(cluster.program, "status", "--can-lose=n1")
+    for note in ("claim default/files was last backed up", "claim default/cache has no backup"):
+        assert note in answer.stdout + answer.stderr, answer
+
+    earlier = empty.record()["last"]
+    claim.back_up()
+    assert empty.record()["last"] != earlier, "the claims of one pod are backed up together"
+    check_rights(claim)
+
+    schedule(None)
+    kubectl("delete", "statefulset/files", "--cascade=foreground")
+    for _ in range(4):
+        (claim.directory() / "folder/random").write_bytes(os.urandom(3 << 20))
+        claim.back_up()
+    stored = [bucket.filer("GET", name)[1] for name in bucket.objects(claim.folder())]
+    # Two, and yesterday's last if the test runs over midnight.
+    assert len(bucket.objects(f"{claim.repository()}/snapshots")) in (2, 3) and sum(map(len, stored)) < 10 << 20
+    assert not any(MARK in content for content in stored)
+    assert stock_restore(empty.volume) == contents(empty.directory())
+    assert stock_restic(claim.volume, "restic --quiet check --read-data").wait() == 0
+
+    repository = claim.repository()
+    add_key()
+    cluster.restart_member("m0")
+    claim.back_up()
+    assert claim.repository() != repository and bucket.objects(f"{repository}/snapshots")
+
+    volume, expected = claim.volume, contents(claim.directory())
+    cluster.destroy()
+    assert stock_restore(volume) == expected
+
+
+def check_rights(claim: Claim) -> None:
+    last = claim.record()["last"]
+    path = f"/apis/{PREFIX}/v1/backups/{claim.volume}/proxy/{last['repository']}/snapshots/"
+
+    def as_node(name: str, verb: str, rest: str = "") -> subprocess.CompletedProcess[str]:
+        return attempt("kubectl", f"--as=system:node:{name}", "--as-group=system:nodes", verb, f"--raw={path}{rest}")
+
+    assert "only the node that holds" in as_node("n2", "get").stderr
+    assert "only the node that holds" in attempt("kubectl", "get", f"--raw={path}").stderr
+    assert "revoked" in as_node("n1", "delete", last["snapshot"]).stderr
+    assert last["snapshot"] in as_node("n1", "get").stdout
+
+
+def faults(cluster: Cluster) -> None:
+    """Each fault shows on the claim, displaces no backup, and heals with its cause."""
+    shim = Path("bin/restic").resolve()
+    shim.parent.mkdir()
+    os.environ["PATH"] = f"{shim.parent}:{os.environ['PATH']}"
+    cluster.start(nodes=1)
+    claim = files()
+    claim.back_up()
+
+    def fails(words: str) -> None:
+        last = claim.record()["last"]
+        claim.request_backup()
+        claim.await_condition("BackupFailed", words)
+        assert claim.record()["last"] == last
+        print(f"  {claim.record()['failure']['message']}", flush=True)
+
+    for script, words in [("/absent/restic", "restic is not installed"), ("echo restic 0.14.0 compiled", "restic 0.14.0 is too old")]:
+        shim.write_text(f"#!/bin/sh\n{script}\n")
+        shim.chmod(0o755)
+        fails(words)
+        assert words in attempt(cluster.program, "doctor", "--data-dir=doctor").stdout
+    until("the warning", lambda: "backups are failing for claim default/files" in cluster.quorate("status"))
+
+    cluster.proxy.fault = lambda method, path: (403, "QuotaExceeded") if method == "PUT" and "/data/" in path else None
+    (claim.directory() / "more").write_bytes(os.urandom(1 << 20))
+    shim.unlink()
+    fails("the bucket is full")
+
+    hang(cluster, "PUT")
+    token = claim.request_backup()
+    await_hang(cluster)
+    cluster.nodes["n1"].stop(signal.SIGKILL)
+    until("restic dies with the agent", lambda: not restic_runs())
+    assert bucket.objects(f"{claim.repository()}/locks")
+    cluster.proxy.heal()
+    cluster.node(1)
+    claim.await_backup(token)
+    assert not bucket.objects(f"{claim.repository()}/locks")
+
+    other = stock_restic(claim.volume, "exec restic --quiet backup --stdin")
+    until("the lock of another restic", lambda: bucket.objects(f"{claim.repository()}/locks"))
+    token = claim.request_backup()
+    claim.await_condition("MaintenanceFailed", "has locked the repository")
+    other.communicate(b"data")
+    claim.await_backup(token)
+
+    repository = claim.repository()
+    snapshots = set(bucket.objects(f"{repository}/snapshots"))
+    for pack in bucket.objects(f"{repository}/data"):
+        bucket.filer("DELETE", pack)
+    claim.request_backup()
+    claim.await_condition("MaintenanceFailed", "trial restore failed")
+    assert snapshots <= set(bucket.objects(f"{repository}/snapshots"))
+    schedule("1h")
+    claim.await_condition("Verified")
+    assert claim.repository() != repository
+
+
+def failover(cluster: Cluster) -> None:
+    """An upload outlasts its leader."""
+    cluster.start(nodes=1, members=3)
+    claim = files()
+    hang(cluster, "PUT")
+    token = claim.request_backup()
+    await_hang(cluster)
+    began = claim.record()["upload"]["time"]
+
+    leader = cluster.status()["leader"]
+    cluster.kill_member(leader)
+    cluster.proxy.heal()
+    cluster.connect(next(name for name in cluster.members if name != leader))
+    claim.await_backup(token)
+    assert claim.record()["last"]["time"] == began
+    assert stock_restore(claim.volume) == contents(claim.directory())
+
+    # One of the two is a follower, which forwards.
+    for name in cluster.members.keys() - {leader}:
+        cluster.connect(name)
+        check_rights(claim)
+
+
+def sql(statement: str) -> str:
+    return run("kubectl", "exec", "db-0", "--", "psql", "-Atqc", statement).strip()
+
+
+def database() -> Claim:
+    """It is backed up under load, with the note `saved`."""
+    claim = Claim("data")
+    ready = {"exec": {"command": ["pg_isready", "-q"]}, "periodSeconds": 2, "timeoutSeconds": 30}
+    workload("db", [claim], image="quorate/postgres:1", args=["start-postgres", "-c", "max_wal_size=64MB"], readinessProbe=ready)
+    run("kubectl", "exec", "db-0", "--", "pgbench", "--initialize", f"--scale={max(MEGABYTES // MEGABYTES_PER_SCALE, 1)}")
+    sql("create table notes as select 'saved' as note")
+
+    load = ["kubectl", "exec", "db-0", "--", "pgbench", "--rate=20", "--time=100000"]
+    client = subprocess.Popen(load, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    until("transactions", lambda: sql("select count(*) from pgbench_history") != "0")
+    claim.back_up()
+    sql("select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'pgbench'")
+    client.wait()
+
+    last = claim.record()["last"]
+    print(f"  backed up {last['bytes'] / 1e6:.0f} MB in {last['durationSeconds']} s", flush=True)
+    return claim
+
+
+def await_database(what: str, began: float, notes: str) -> None:
+    found = until("the database serves", lambda: sql("select string_agg(note, ' ' order by note) from notes"))
+    print(f"  {what}: served after {time.monotonic() - began:.1f} s", flush=True)
+    assert found == notes, found
+    assert sql("select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)") == "t"
+
+
+def recover(cluster: Cluster) -> None:
+    """A lost node's database serves on another. The node returns, uploads nothing and keeps its copy."""
+    cluster.start(nodes=1)
+    claim = database()
+    cluster.node(2)
+    sql("insert into notes values ('lost')")
+    old_postgres = Path(f"/proc/{run('pgrep', '--oldest', '--exact', 'postgres').strip()}")
+
+    run("ip", "link", "set", "n1", "down")
+    assert "out-of-service" in attempt(cluster.program, "volume", "recover", "data", "--yes").stderr
+    until("n1 is not ready", lambda: condition("node/n1", "Ready")["status"] != "True")
+    kubectl("taint", "node/n1", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
+    began = time.monotonic()
+    print(cluster.quorate("volume", "recover", "data", "--yes"), end="")
+    await_database("a lost node's claim", began, "saved")
+    assert claim.node() == get("pod/db-0")["spec"]["nodeName"] == "n2"
+
+    stored = bucket.objects(claim.folder())
+    kubectl("annotate", "node/n1", f"{PREFIX}/backups-due={claim.volume}")
+    kubectl("taint", "node/n1", "node.kubernetes.io/out-of-service-")
+    run("ip", "link", "set", "n1", "up")
+    until("n1 stops its pod", lambda: not old_postgres.exists())
+    until("its copy is listed", lambda: "outdated" in cluster.quorate("volume", "list"))
+    assert list(Path("n1/node/volumes").rglob("pg_control")) and bucket.objects(claim.folder()) == stored
+
+    claim.back_up()
+    cluster.quorate("volume", "purge", claim.volume, "--yes")
+    until("the purge", lambda: not list(Path("n1/node/volumes").rglob("pg_control")))
+    assert sql("select note from notes") == "saved"
+
+
+def move(cluster: Cluster) -> None:
+    """Nothing is lost, there and back, although the target's agent is killed during a restore."""
+    cluster.start(nodes=1)
+    data, claim = database(), files()
+    cluster.node(2)
+
+    for target, notes in [("n2", "n2 saved"), ("n1", "n1 n2 saved")]:
+        sql(f"insert into notes values ('{target}')")
+        began = time.monotonic()
+        cluster.quorate("volume", "move", "data", f"--to={target}", "--yes")
+        await_database(f"a move to {target}", began, notes)
+        assert data.node() == get("pod/db-0")["spec"]["nodeName"] == target
+
+    expected = contents(claim.directory())
+    hang(cluster, "GET")
+    command = subprocess.Popen([cluster.program, "volume", "move", "files", "--to=n2", "--yes"])
+    until("the restore", lambda: attempt("pgrep", "--full", "^restic restore").returncode == 0)
+    cluster.nodes["n2"].stop(signal.SIGKILL)
+    assert not claim.directory().exists()
+    cluster.proxy.heal()
+    cluster.node(2)
+    assert command.wait() == 0 and contents(claim.directory()) == expected
+
+
+def destroyed_database(cluster: Cluster) -> Claim:
+    cluster.start(nodes=1)
+    claim = database()
+    schedule("1h")
+    now = datetime.now(UTC)
+
+    def is_uploaded() -> bool:
+        reports = [report for report in cluster.status()["backups"] if report["destination"].startswith("s3://")]
+        return datetime.fromisoformat(reports[0]["restorableTo"]) > now
+
+    until("the store is in the bucket", is_uploaded)
+    cluster.destroy()
+    return claim
+
+
+def disaster(cluster: Cluster) -> None:
+    """All machines are destroyed, and new ones of the same names need only the URL and the key."""
+    claim = destroyed_database(cluster)
+
+    began = time.monotonic()
+    cluster.restore()
+    cluster.node(1)
+    await_database("all machines destroyed", began, "saved")
+    claim.back_up()
+
+
+def rehearsal(cluster: Cluster) -> None:
+    """A rehearsal restores the volumes on other nodes, and writes nothing to the bucket."""
+    claim = destroyed_database(cluster)
+    cluster.proxy.requests.clear()
+
+    began = time.monotonic()
+    cluster.restore("--rehearsal", "--rehearsal-namespaces=default")
+    cluster.node(2)
+    cluster.quorate("volume", "recover", "--all", "--yes")
+    await_database("a rehearsal", began, "saved")
+
+    claim.request_backup()
+    claim.await_condition("BackupFailed", "a rehearsal only reads")
+    assert {method for method, _ in cluster.proxy.requests} <= {"GET", "HEAD"}
+
+
+def main() -> None:
+    cases = {f"volume_{case.__name__}": case for case in (backup, faults, failover, recover, move, disaster, rehearsal)}
+    assert os.environ["CASE"] in cases, f"the cases are {list(cases)}"
+
+    with lan() as (_, [program, weed]):
+        print(f"backup: {os.environ['CASE']}", flush=True)
+        bucket.start_server(weed)
+        until("the S3 server", lambda: bucket.filer("PUT", "test/started", b"x" * 4096)[0] == 201)
+        until("its S3 port", lambda: socket.create_connection(("127.0.0.1", bucket.S3_PORT))).close()
+        try:
+            cases[os.environ["CASE"]](Cluster(program, bucket.Proxy()))
+        except BaseException:
+            print(attempt("kubectl", "--request-timeout=10s", "describe", "pv,pvc,pods").stdout)
+            raise
+
+
+main()
