@@ -18,6 +18,8 @@ mod heartbeats;
 #[path = "support/https.rs"]
 #[expect(dead_code, reason = "nothing can be streamed to a simulated container")]
 mod https;
+#[path = "simulated/mock_api.rs"]
+mod mock_api;
 #[path = "simulated/names.rs"]
 mod names;
 #[path = "simulated/pull_credentials.rs"]

@@ -20,6 +20,8 @@ pub(crate) struct Api(Arc<Shared>);
 
 struct Shared {
     inner: Mutex<Inner>,
+    /// Held from the read of an object to its write, so that no update is lost.
+    update: Mutex<()>,
     revision: watch::Sender<u64>,
 }
 
@@ -61,7 +63,7 @@ impl Target {
 
 impl Api {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Shared { inner: Mutex::default(), revision: watch::channel(0).0 }))
+        Self(Arc::new(Shared { inner: Mutex::default(), update: Mutex::default(), revision: watch::channel(0).0 }))
     }
 
     pub(crate) fn client(&self) -> kube::Client {
@@ -99,6 +101,7 @@ impl Api {
         }
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let key = format!("{resource}/{}/{}", text(&meta["namespace"]), text(&meta["name"]));
+        let _update = self.0.update.lock();
         self.write(key, Some(object));
     }
 
@@ -153,6 +156,7 @@ impl Api {
     /// Graceful for pods, as a user's deletion is.
     pub(crate) fn delete_pod(&self, name: &str, grace: i64) {
         let key = format!("pods/default/{name}");
+        let _update = self.0.update.lock();
         let mut pod = self.0.inner.lock().objects.get(&key).cloned().unwrap();
         let until = jiff::Timestamp::from_second(quorate_env::Clock::real().wall().as_second() + grace).unwrap();
         pod["metadata"]["deletionTimestamp"] = json!(until.to_string());
@@ -195,7 +199,7 @@ impl Api {
         let outcome = quorate_env::Clock::real().timeout(PATIENCE, waiting).await;
         outcome.unwrap_or_else(|_| {
             let now = self.get(resource, namespace, name).unwrap_or(Value::Null);
-            panic!("{name} is not {what}: {:#}\n{:#?}", now["status"], self.events())
+            panic!("{name} is not {what}: {:#}\n{:#}\n{:#?}", now["metadata"], now["status"], self.events())
         })
     }
 
@@ -249,6 +253,7 @@ async fn handle(
     let target = Target::of(&uri);
     let key = target.key();
     let sent: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let _update = api.0.update.lock();
     let found = api.0.inner.lock().objects.get(&key).cloned();
     match (method, target.subresource.as_str(), found) {
         (Method::POST, "token", _) => {
