@@ -7,6 +7,8 @@
 mod channels;
 mod endpoint;
 mod error;
+#[doc(hidden)]
+pub mod reverse;
 mod shares;
 mod tls;
 mod tunnel;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -61,6 +64,8 @@ pub struct Nodes {
     scope: Scope,
     closing: CancellationToken,
     shares: Shares,
+    tunnels: reverse::Tunnels,
+    peers: Option<reverse::Peers>,
 }
 
 /// How the node's certificate is looked at.
@@ -118,7 +123,16 @@ impl Nodes {
     pub fn new(pki: Option<&Arc<Pki>>, env: Env, scope: &Scope, closing: CancellationToken) -> Result<Self, PkiError> {
         let tls = pki.map(Tls::new).transpose()?;
         let nameless = Arc::new(quorate_apiserver_pki::tls::unverified_client()?);
-        Ok(Self { tls, nameless, env, scope: scope.child("nodes"), closing, shares: Shares::default() })
+        Ok(Self {
+            tls,
+            nameless,
+            env,
+            scope: scope.child("nodes"),
+            closing,
+            shares: Shares::default(),
+            tunnels: Arc::default(),
+            peers: None,
+        })
     }
 
     /// A place among the streams; `node` is given for those to a node's own server.
@@ -139,7 +153,7 @@ impl Nodes {
         B::Error: Into<BoxError>,
     {
         let slot = self.slot(user, matches!(transport, Transport::Tls(_)).then(|| endpoint.address()))?;
-        let connecting = self.env.clock.timeout(CONNECT_LIMIT, self.connect(endpoint, transport));
+        let connecting = self.env.clock.timeout(CONNECT_LIMIT, self.route(endpoint, transport));
         let stream = connecting.await.map_err(|_elapsed| endpoint.late("connecting", CONNECT_LIMIT))??;
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|source| endpoint.broken(source))?;
@@ -161,21 +175,46 @@ impl Nodes {
         Ok(Answer { response: response.map_err(|source| endpoint.broken(source))?, slot })
     }
 
-    /// Succeeds if the node's own server answers at `endpoint`. No request is sent.
+    /// Succeeds if the node's own server answers at `endpoint`. No request is sent, and no reverse tunnel is used.
     pub async fn verify(&self, endpoint: &Endpoint) -> Result<(), NodeError> {
         self.connect(endpoint, Transport::Tls(Trust::Verified)).await.map(drop)
     }
 
+    fn route<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        transport: Transport,
+    ) -> BoxFuture<'a, Result<Box<dyn Wire>, NodeError>> {
+        match (endpoint.tunnelled_node(), transport) {
+            (Some(node), Transport::Tls(trust)) => Box::pin(self.connect_by_tunnel(node, endpoint, trust)),
+            _ => Box::pin(self.connect(endpoint, transport)),
+        }
+    }
+
     async fn connect(&self, endpoint: &Endpoint, transport: Transport) -> Result<Box<dyn Wire>, NodeError> {
+        if matches!(transport, Transport::Tls(_)) && self.tls.is_none() {
+            return Err(NodeError::NoCertificate);
+        }
+
+        let address = endpoint.address();
+        let stream = dial_tcp(address).await.map_err(|source| NodeError::Dial { address, source })?;
+        self.secure(Box::new(stream), endpoint, transport).await
+    }
+
+    async fn secure(
+        &self,
+        stream: Box<dyn Wire>,
+        endpoint: &Endpoint,
+        transport: Transport,
+    ) -> Result<Box<dyn Wire>, NodeError> {
         let address = endpoint.address();
         let dial = |source| NodeError::Dial { address, source };
         let config = match transport {
             Transport::Tls(trust) => self.tls.as_ref().ok_or(NodeError::NoCertificate)?.config(trust),
             Transport::Encrypted => Arc::clone(&self.nameless),
-            Transport::Plain => return Ok(Box::new(dial_tcp(address).await.map_err(dial)?)),
+            Transport::Plain => return Ok(stream),
         };
         let connector = TlsConnector::from(config);
-        let stream = dial_tcp(address).await.map_err(dial)?;
         let stream = connector.connect(endpoint.name(), stream).await.map_err(dial)?;
         if transport == Transport::Tls(Trust::Verified) {
             endpoint.check_subject(stream.get_ref().1.peer_certificates().unwrap_or_default())?;

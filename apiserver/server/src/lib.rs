@@ -63,6 +63,7 @@ pub mod metrics;
 pub mod mount;
 pub mod negotiate;
 mod node_feed;
+mod node_tunnel;
 mod openapi;
 mod paths;
 mod pod_ranges;

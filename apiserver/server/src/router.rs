@@ -39,6 +39,9 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if crate::node_feed::is_asked(&call.info) {
         return crate::node_feed::handle(call);
     }
+    if crate::node_tunnel::is_asked(&call.info) {
+        return Box::pin(crate::node_tunnel::handle(call)).await;
+    }
     if crate::podpeers::is_asked(&call.info) {
         return crate::podpeers::handle(call).await;
     }

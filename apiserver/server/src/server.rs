@@ -169,7 +169,8 @@ impl Server {
             binding_guards: BindingGuards::start(config.binding_guards, source),
             fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
             memory: Budget::new(config.memory_bytes, &env.clock, &config.metrics)?,
-            nodes: Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?,
+            nodes: Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?
+                .with_peers(&outbound, config.pki.as_ref())?,
             config,
             converted: OnceLock::new(),
             storage,

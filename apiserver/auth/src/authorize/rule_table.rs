@@ -78,4 +78,5 @@ pub const NODE: &[RuleRow] = &[
     on("list watch", "networking.k8s.io", "networkpolicies"),
     on("list watch", "network.quorate.io", "podpeers"),
     on("watch", "network.quorate.io", "networkfeed peerfeed"),
+    on("create", "network.quorate.io", "nodetunnels"),
 ];

@@ -24,6 +24,7 @@ pub struct Endpoint {
     name: ServerName<'static>,
     /// Whose own server it is.
     node: Option<String>,
+    has_tunnel: bool,
 }
 
 impl Endpoint {
@@ -41,7 +42,8 @@ impl Endpoint {
         let address = SocketAddr::new(ip, port.unwrap_or(DEFAULT_PORT));
         // Nobody's certificate names a loopback address, which is everybody's: a node on this machine shows its own name.
         let own = ServerName::try_from(node.name().to_owned()).ok().filter(|_| ip.is_loopback());
-        Ok(Self { address, name: own.unwrap_or(ServerName::from(ip)), node: Some(node.name().to_owned()) })
+        let has_tunnel = node.annotation(super::reverse::ANNOTATION).is_some();
+        Ok(Self { address, name: own.unwrap_or(ServerName::from(ip)), node: Some(node.name().to_owned()), has_tunnel })
     }
 
     /// The node's server at `ip`, if the Node lists that address.
@@ -56,7 +58,12 @@ impl Endpoint {
 
     /// Somewhere else than a node's own server.
     pub fn at(address: SocketAddr) -> Self {
-        Self { address, name: ServerName::from(address.ip()), node: None }
+        Self { address, name: ServerName::from(address.ip()), node: None, has_tunnel: false }
+    }
+
+    /// The node's name, if it keeps a reverse tunnel open.
+    pub(super) fn tunnelled_node(&self) -> Option<&str> {
+        self.node.as_deref().filter(|_| self.has_tunnel)
     }
 
     pub fn address(&self) -> SocketAddr {

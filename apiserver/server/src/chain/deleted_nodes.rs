@@ -1,9 +1,10 @@
-//! Refuses the certificates that a Node had when it was deleted, and ends the watches that they have open.
+//! Refuses the certificates that a Node had when it was deleted, and ends the watches and tunnels that they have open.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use quorate_api::name::GroupResource;
 use quorate_api::resource::Verb;
@@ -66,7 +67,10 @@ impl NodeWatches {
 pub(super) async fn refuse(call: &mut Call) -> Result<(), Status> {
     let Some(node) = call.identity.node_name().filter(|_| has_certificate(call)) else { return Ok(()) };
     // Before the check, so that no revocation falls between the two.
-    if call.info.action == Action::Resource(Verb::Watch) || renewal::stream::is_asked(call) {
+    if call.info.action == Action::Resource(Verb::Watch)
+        || renewal::stream::is_asked(call)
+        || call.parts.extensions.get::<OnUpgrade>().is_some()
+    {
         let revoked = call.server.node_watches().0.lock().entry(node.to_owned()).or_default().clone();
         call.parts.extensions.insert(revoked);
     }

@@ -106,7 +106,8 @@ pub(super) fn start(call: &mut Call, presented: Option<HeaderMap>) {
 fn is_ordinary_node_stream(call: &Call) -> bool {
     let extensions = &call.parts.extensions;
     let timeout: i64 = call.query.get("timeoutSeconds").parse().unwrap_or(0);
-    if extensions.get::<Revoked>().is_none() || timeout > NODE_STREAM_SECONDS {
+    if extensions.get::<Revoked>().is_none() || extensions.get::<OnUpgrade>().is_some() || timeout > NODE_STREAM_SECONDS
+    {
         return false;
     }
 

@@ -22,6 +22,7 @@ const ASKED_ABOUT: &[&str] = &[
     "core nodes/stats",
     "guard.quorate.io gangbindings",
     "network.quorate.io networkfeed",
+    "network.quorate.io nodetunnels",
     "network.quorate.io peerfeed",
     "network.quorate.io podpeers",
     "resource.k8s.io resourceclaims/binding",
