@@ -25,7 +25,7 @@
 //! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
 //! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `csi`
-//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`
+//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`, `reverse_tunnel`
 //! 5. `containerd`, `footprint`, `doctor`
 //! 6. `agent_config`
 //! 7. `claim`, `fencing`
@@ -69,6 +69,8 @@ pub mod probes;
 mod proto;
 pub mod registration;
 pub mod reset;
+#[doc(hidden)]
+pub mod reverse_tunnel;
 pub mod runtime;
 mod seats;
 pub mod server;

@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::balancer;
 use quorate_node::join::{self, Joining};
+use quorate_node::reverse_tunnel::ReverseTunnel;
 use quorate_operations::upgrade::{self, Role};
 
 use crate::command;
@@ -86,6 +87,7 @@ async fn start(
         balancer::Config { listen: flags.balancer_listen, members: joining.members.clone(), probe: membership.probe() };
     let balancer = balancer::start_on_demand(balancer, env, way).await?;
     let client = membership.connect(&balancer, env, way);
+    let tunnel = ReverseTunnel::new(&membership, &balancer, flags.reverse_tunnel);
     membership.follow_members(balancer, client.clone(), env, way);
     membership.keep_certified(env, way);
     let data_dir = default_paths::data_dir(flags.common.data_dir.as_deref())?;
@@ -94,6 +96,7 @@ async fn start(
     if flags.agent.node_address.is_none() {
         config.network.detect_address = Some(default_paths::routed_address);
     }
+    config.network.reverse_tunnel = Some(tunnel);
     config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
     let keeps_pods = node_agent::keeps_pods(&flags.agent);
     upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);

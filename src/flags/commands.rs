@@ -297,7 +297,7 @@ pub(crate) struct NodeFlags {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(group = clap::ArgGroup::new("simulated").requires("kubeconfig").conflicts_with_all(["join", "token", "balancer_listen"]))]
+#[command(group = clap::ArgGroup::new("simulated").requires("kubeconfig").conflicts_with_all(["join", "token", "balancer_listen", "reverse_tunnel"]))]
 pub(crate) struct Node {
     #[command(flatten)]
     pub common: Common,
@@ -321,6 +321,9 @@ pub(crate) struct Node {
     /// The local address of the load balancer over the live members.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6444")]
     pub balancer_listen: SocketAddr,
+    /// Serve logs, exec and metrics over a connection that the node opens to a member [default: if it is behind NAT].
+    #[arg(long, help_heading = "Networking", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub reverse_tunnel: Option<bool>,
     /// Run this many simulated nodes, NAME-0 and up, instead of joining as one node. --zone may list several zones.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     #[arg(group = "simulated")]

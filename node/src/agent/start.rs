@@ -131,13 +131,16 @@ pub(super) async fn start(
         let images = with_credentials(runner.images.clone(), &settings, runtime, env, scopes).await;
         let runner = PodRunner { images, foreign_pods, ..runner.clone() };
         if let Some(local) = local {
-            local.start(&runner, &shared, own_node, &scopes.pods).await;
+            local.start(&runner, &shared, own_node.clone(), &scopes.pods).await;
         }
         held.pods = Some(Box::pin(start_pods(runner, shared.clone(), &settings, listener, scopes)).await);
         Ok(())
     };
 
     try_join3(Box::pin(register), Box::pin(connect), Box::pin(run_pods)).await?;
+    if let Some((tunnel, server)) = settings.network.reverse_tunnel.clone().zip(config.server.listen) {
+        tunnel.start(server, own_node, runner.client.clone(), env, &scopes.node);
+    }
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
     scopes.node.spawn_until_cancelled("network-ready", async move { network_ready_in.closed().await });

@@ -14,4 +14,6 @@ pub struct NetworkSettings {
     /// Finds the machine's address. If the node's is gone and this returns another, the agent exits with an error and
     /// leaves its pods running, to be started again with the new address.
     pub detect_address: Option<fn() -> Option<IpAddr>>,
+    #[doc(hidden)]
+    pub reverse_tunnel: Option<crate::reverse_tunnel::ReverseTunnel>,
 }

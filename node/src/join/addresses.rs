@@ -40,7 +40,7 @@ impl MissingAddresses {
 }
 
 /// No certificate names a loopback address.
-fn lacks_any(certificate_pem: &str, wanted: &[IpAddr]) -> bool {
+pub(super) fn lacks_any(certificate_pem: &str, wanted: &[IpAddr]) -> bool {
     let Ok(der) = CertificateDer::from_pem_slice(certificate_pem.as_bytes()) else { return false };
     let Ok(certificate) = ParsedCertificate::try_from(&der) else { return false };
     wanted.iter().any(|ip| !ip.is_loopback() && verify_server_name(&certificate, &ServerName::from(*ip)).is_err())

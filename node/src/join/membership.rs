@@ -319,6 +319,16 @@ impl Membership {
         ServerTls { ca_pem: self.0.roots.subscribe(), leaf: self.0.leaf.subscribe() }
     }
 
+    /// Whether members have left `address` out of the serving certificate, as they do if they cannot reach it.
+    pub(crate) fn lacks_address(&self, address: IpAddr) -> bool {
+        super::addresses::lacks_any(&self.0.leaf.borrow().cert_pem, &[address])
+    }
+
+    /// With the current certificate.
+    pub(crate) fn http1_config(&self) -> Result<ClientConfig, JoinError> {
+        self.record().client_config()
+    }
+
     /// How the node's balancer finds out whether a member is of use.
     pub fn probe(&self) -> Probe {
         Probe::Ready(self.0.probe.subscribe())
