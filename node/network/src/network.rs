@@ -109,6 +109,7 @@ pub enum RemoveError {
 #[derive(Debug, Clone)]
 pub struct Handle {
     dataplane: Dataplane,
+    cache: Cache,
     wireguard: Option<wireguard::Handle>,
     /// Where the node enforces policies on another plugin's network.
     #[doc(hidden)]
@@ -144,9 +145,10 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     let catalog = SharedCatalog::default();
 
     // A socket runs one dump at a time, so each task has its own.
-    let setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), &caches, crate::netlink::open(scope)?);
+    let mut setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), &caches, crate::netlink::open(scope)?);
     remove_left_out(&config, &netlink, env).await?;
     let policy = policy.map(|policy| Enforcer::start(policy, client.clone(), events.clone(), env, scope));
+    setup.policy_namespaces = policy.as_ref().map(|policy| policy.namespaces.clone());
     let updates = feed::updates(&feed::Source::ALL, Some(&caches.services), &client, env, scope);
     let (dataplane, tunnels) = dataplane::spawn(setup, updates, Some(events.clone()), env, scope);
 
@@ -174,7 +176,7 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
             foreign::filter_bridges(&config.node, &events, &env.clock).await;
         }
         let foreign_pods = policy.map(|policy| ForeignPods::new(policy, &config.sandboxes));
-        return Ok(Handle { dataplane, wireguard: None, foreign_pods });
+        return Ok(Handle { dataplane, cache: caches.services, wireguard: None, foreign_pods });
     }
 
     let uplink = uplink(&netlink, main_address).await?;
@@ -204,7 +206,7 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     serve_cni(config.cni, Arc::new(pods), env, scope).await?;
     caches.confirm().await;
 
-    Ok(Handle { dataplane, wireguard, foreign_pods: None })
+    Ok(Handle { dataplane, cache: caches.services, wireguard, foreign_pods: None })
 }
 
 fn dataplane_setup(
@@ -234,6 +236,7 @@ fn dataplane_setup(
         tunnel_mtu: config.tunnel_mtu,
         faults: config.faults.clone(),
         probe_cache: Some(caches.probes.clone()),
+        policy_namespaces: None,
     }
 }
 
@@ -247,7 +250,9 @@ pub async fn is_absent() -> bool {
 pub fn remove<'a>(config: &'a Settings, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<(), RemoveError>> {
     Box::pin(async move {
         standby::dismiss(&config.state_dir).await;
-        Caches::discard(&config.state_dir).await;
+        if !config.has_static_pods {
+            Caches::discard(&config.state_dir).await;
+        }
         let connection = scope.child("removal");
         let netlink = crate::netlink::open(&connection)?;
         let _ended_before_its_handle = connection.token().drop_guard();
@@ -428,6 +433,14 @@ impl Handle {
             Some(wireguard) => wireguard.started().await,
             None => Ok(()),
         }
+    }
+
+    /// As [`Handle::loaded`], but rules from the cache do not count.
+    #[doc(hidden)]
+    pub async fn synced(&self) -> Result<(), Stopped> {
+        self.cache.synced().await;
+        self.barrier().await?;
+        self.loaded().await
     }
 
     /// Returns when everything that the watches had delivered before the call is in force.

@@ -189,6 +189,7 @@ pub fn start_dataplane(parts: Parts, feed: mpsc::Receiver<Event>, env: &Env, sco
         tunnel_mtu: None,
         faults: Faults::default(),
         probe_cache: None,
+        policy_namespaces: None,
     };
     let updates = converted(feed, |event| Some(update_of(event)), scope);
 

@@ -3,9 +3,10 @@
 //! A stale file would roll the kernel's rules back, which is worse than having none. So a change deletes the file at once,
 //! and it is written again when changes pause, as they do in every outage, or when the agent exits.
 //!
-//! It is a cache, not a stored format: a file of another version, boot or node is discarded.
+//! It is a cache, not a stored format: a file of another version or node is discarded. So is one of another boot,
+//! unless the node has static pods.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use quorate_env::{Clock, Scope, blocking};
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::member_feed::Item;
 use super::settings::Settings;
@@ -87,6 +89,7 @@ struct Shared {
     file: CacheFile,
     state: Mutex<State>,
     changes: watch::Sender<()>,
+    synced: CancellationToken,
     replay_at: Instant,
     clock: Clock,
 }
@@ -96,6 +99,8 @@ struct State {
     lists: Lists,
     /// The API has answered, so nothing is replayed: new policies must not meet the pods that old ones selected.
     is_live: bool,
+    /// The lists that this agent has received from the API.
+    received: BTreeSet<String>,
 }
 
 impl Cache {
@@ -104,6 +109,7 @@ impl Cache {
         let file = CacheFile {
             path: config.state_dir.join(name),
             header: format!("{VERSION} {} {}\n", boot.trim(), config.node),
+            accepts_any_boot: config.has_static_pods,
             cni_socket: config.cni.socket.clone(),
         };
 
@@ -126,7 +132,8 @@ impl Cache {
     fn new(file: CacheFile, lists: Lists, clock: &Clock) -> Self {
         Self(Arc::new(Shared {
             file,
-            state: Mutex::new(State { lists, is_live: false }),
+            state: Mutex::new(State { lists, is_live: false, received: BTreeSet::new() }),
+            synced: CancellationToken::new(),
             changes: watch::Sender::new(()),
             replay_at: clock.now() + API_TIMEOUT,
             clock: clock.clone(),
@@ -177,6 +184,18 @@ impl Cache {
         stream::once(start).flatten().boxed()
     }
 
+    /// For the reader of a stream of `count` sources, after it has passed a complete list on.
+    pub(super) fn note_delivery(&self, count: usize) {
+        if self.0.state.lock().received.len() == count {
+            self.0.synced.cancel();
+        }
+    }
+
+    /// Resolves when the API's lists have replaced any cached ones.
+    pub(super) async fn synced(&self) {
+        self.0.synced.cancelled().await;
+    }
+
     fn is_live(&self) -> bool {
         self.0.state.lock().is_live
     }
@@ -209,7 +228,10 @@ impl Cache {
             // It precedes every attempt to list, so it is no answer.
             Event::Init => return partial.clear(),
             Event::InitApply(object) => drop(partial.insert(key(object), object.value.to_string())),
-            Event::InitDone => self.set(name, std::mem::take(partial)),
+            Event::InitDone => {
+                self.set(name, std::mem::take(partial));
+                self.0.state.lock().received.insert(name.to_owned());
+            }
             Event::Apply(object) => change(&|list| list.insert(key(object), object.value.to_string())),
             Event::Delete(object) => change(&|list| list.remove(&key(object))),
         }
@@ -264,6 +286,7 @@ struct CacheFile {
     path: PathBuf,
     /// The first line: version, boot and node.
     header: String,
+    accepts_any_boot: bool,
     /// An agent with its own pod network binds it at its start. If it is newer than the file, an agent that
     /// kept no cache has run in between.
     cni_socket: PathBuf,
@@ -277,7 +300,7 @@ impl CacheFile {
         };
 
         let is_current = modified(&self.path) >= modified(&self.cni_socket);
-        let Some(body) = content.strip_prefix(self.header.as_bytes()).filter(|_| is_current) else {
+        let Some(body) = self.strip_header(&content).filter(|_| is_current) else {
             return std::fs::remove_file(&self.path).map(|()| Lists::new());
         };
 
@@ -287,6 +310,16 @@ impl CacheFile {
             serde_json::from_str::<IgnoredAny>(text)?;
         }
         Ok(lists)
+    }
+
+    fn strip_header<'a>(&self, content: &'a [u8]) -> Option<&'a [u8]> {
+        let (header, body) = content.split_at_checked(self.header.len())?;
+        let mut words: Vec<&str> = std::str::from_utf8(header).ok()?.split(' ').collect();
+        if self.accepts_any_boot {
+            *words.get_mut(1)? = self.header.split(' ').nth(1)?;
+        }
+
+        (words.join(" ") == self.header).then_some(body)
     }
 
     fn confirm(&self) {
@@ -307,7 +340,12 @@ mod tests {
     use super::*;
 
     fn file(directory: &Path) -> CacheFile {
-        CacheFile { path: directory.join("cache"), header: "1 boot n1\n".into(), cni_socket: directory.join("socket") }
+        CacheFile {
+            path: directory.join("cache"),
+            header: "1 boot n1\n".into(),
+            accepts_any_boot: false,
+            cni_socket: directory.join("socket"),
+        }
     }
 
     fn object(name: &str) -> Object {
@@ -341,6 +379,16 @@ mod tests {
 
         assert_eq!(run(&file, vec![Event::Init]).await, ["b"]);
         assert_eq!(run(&file, list("d")).await, ["d"]);
+    }
+
+    #[test]
+    fn only_a_node_with_static_pods_reads_the_file_of_an_earlier_boot() {
+        let accepted = |accepts_any_boot| {
+            let file = CacheFile { accepts_any_boot, ..file(Path::new("")) };
+            ["1 last n1\n", "2 last n1\n", "1 last n2\n"].map(|header| file.strip_header(header.as_bytes()).is_some())
+        };
+
+        assert_eq!([accepted(true), accepted(false)], [[true, false, false], [false; 3]]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::cache::Cache;
+use super::enforcer::PolicyNamespaces;
 use super::faults::{Faults, Subject};
 use super::feed::{FEED_CAPACITY, Source, Update};
 use super::ipam::Ipam;
@@ -23,7 +24,7 @@ use super::liveness::{self, Liveness};
 use super::nodes::Nodes;
 use super::path_check::Targets;
 use super::paths::{Paths, Wanted};
-use super::peer_health::{Peer, PodPath};
+use super::peer_health::{Peer, PeerPod, PodPath};
 use super::routes::{self, NodeAddress};
 use super::service_table::{ServiceTable, Written};
 use super::wireguard::guard::Guard;
@@ -130,6 +131,7 @@ pub(crate) struct Setup {
     pub(crate) tunnel_mtu: Option<u32>,
     pub(crate) faults: Faults,
     pub(crate) probe_cache: Option<Cache>,
+    pub(crate) policy_namespaces: Option<PolicyNamespaces>,
 }
 
 /// What the owner task has decided about tunnels.
@@ -487,11 +489,16 @@ impl Owner {
     fn choose_probe_targets(&self) {
         let (catalog, own) = (self.setup.catalog.read(), self.setup.viewpoint.node.as_str());
         let probes = self.setup.proxy && !self.setup.without_pod_network;
-        let groups = catalog.services().filter(|_| probes).flat_map(|service| catalog.groups_of(&service.key));
-        let mut endpoints: BTreeMap<&str, BTreeSet<IpAddr>> = BTreeMap::new();
-        for endpoint in groups.flat_map(|group| &group.endpoints) {
-            if let Some(node) = endpoint.node.as_deref().filter(|node| *node != own) {
-                endpoints.entry(node).or_default().extend(endpoint.ready.then_some(endpoint.address));
+        let policy_namespaces = self.setup.policy_namespaces.as_ref().and_then(|known| known.lock().clone());
+        let mut endpoints: BTreeMap<&str, BTreeSet<PeerPod>> = BTreeMap::new();
+        for service in catalog.services().filter(|_| probes) {
+            let may_be_isolated =
+                policy_namespaces.as_ref().is_none_or(|known| known.contains(&*service.key.namespace));
+            for endpoint in catalog.groups_of(&service.key).flat_map(|group| &group.endpoints) {
+                if let Some(node) = endpoint.node.as_deref().filter(|node| *node != own) {
+                    let pod = PeerPod { may_be_isolated, address: endpoint.address };
+                    endpoints.entry(node).or_default().extend(endpoint.ready.then_some(pod));
+                }
             }
         }
         let names: BTreeSet<&str> = endpoints.keys().copied().collect();
@@ -512,7 +519,7 @@ impl Owner {
     }
 
     /// How to probe a node with these ready endpoints. The path to its pods counts once this node has written its routes.
-    fn peer(&self, name: &str, endpoints: &BTreeSet<IpAddr>) -> Option<Peer> {
+    fn peer(&self, name: &str, endpoints: &BTreeSet<PeerPod>) -> Option<Peer> {
         let entry = self.nodes.entry(name)?;
         let family = self.setup.underlay;
         let written = self.targets.borrow();

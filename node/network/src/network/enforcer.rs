@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -10,6 +11,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::api::ListParams;
 use kube::runtime::watcher::Event;
+use parking_lot::Mutex;
 use quorate_env::{Backoff, Clock, Env, Scope};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -43,9 +45,13 @@ const PEERS_DEADLINE: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(15);
 
+/// The namespaces that have a NetworkPolicy, once the policies are known.
+pub(crate) type PolicyNamespaces = Arc<Mutex<Option<BTreeSet<String>>>>;
+
 /// Handle of the task.
 #[derive(Clone)]
 pub(super) struct Enforcer {
+    pub(super) namespaces: PolicyNamespaces,
     node: String,
     commands: mpsc::Sender<Command>,
     client: Client,
@@ -108,7 +114,9 @@ impl Enforcer {
             engine.set_sandbox(&interface, Some(sandbox));
         }
         let (commands, inbox) = mpsc::channel(COMMAND_CAPACITY);
+        let namespaces = PolicyNamespaces::default();
         let task = Task {
+            namespaces: namespaces.clone(),
             engine,
             node: node.clone(),
             attribution,
@@ -129,7 +137,7 @@ impl Enforcer {
             env: env.clone(),
         };
         scope.spawn_lasting_until_cancelled("policy", task.run(inbox));
-        Self { node, commands, client, clock: env.clock.clone() }
+        Self { namespaces, node, commands, client, clock: env.clock.clone() }
     }
 
     /// Returns when the policies of the sandbox's pod are in force.
@@ -304,6 +312,7 @@ enum Table {
 }
 
 struct Task {
+    namespaces: PolicyNamespaces,
     engine: Engine,
     node: String,
     attribution: Attribution,
@@ -385,6 +394,7 @@ impl Task {
             Change::All(list) => self.engine.replace_policies(list),
             Change::Progress => {}
         }
+        *self.namespaces.lock() = Some(self.engine.policy_namespaces());
         let deadline = self.awaited.map_or(self.env.clock.now() + PEERS_DEADLINE, |(_, deadline)| deadline);
         self.awaited = self.policies.revision.map(|revision| (revision, deadline));
         if self.engine.has_policies() {

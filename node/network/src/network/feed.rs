@@ -70,14 +70,20 @@ pub(crate) fn updates(
     if let Some(cache) = cache {
         items = cache.wrap(sources.iter().map(|source| source.path()).collect(), items);
     }
+    let count = sources.len();
     let mut lists: Vec<(Source, Batch)> = sources.iter().map(|source| (*source, Batch::default())).collect();
+    let cache = cache.cloned();
     scope.spawn_lasting_until_cancelled("network-feed", async move {
         while let Some(item) = items.next().await {
             let Item::Event(index, event) = item else { continue };
             let (source, list) = &mut lists[index];
             for update in translate(*source, event, list) {
+                let is_listed = matches!(update, Update::Listed(_));
                 if sender.send(update).await.is_err() {
                     return;
+                }
+                if let Some(cache) = cache.as_ref().filter(|_| is_listed) {
+                    cache.note_delivery(count);
                 }
             }
         }

@@ -4,10 +4,13 @@
 //! connection to its own address, and a packet that takes the pods' route or tunnel and expires where the peer would forward
 //! it. Silence alone proves little, since ICMP may be filtered or rate-limited. So further probes must confirm it, and an
 //! answer from any of the peer's pods refutes it.
+//!
+//! That packet expires before the peer's firewall sees it, so one pod, the sentinel, is probed too. Its silence counts only
+//! if it has answered before and no NetworkPolicy can be the cause.
 
 use std::net::IpAddr;
 
-use futures::future::{join_all, join5};
+use futures::future::join_all;
 use ipnet::IpNet;
 use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
@@ -31,15 +34,28 @@ pub(super) struct PodPath {
     /// This node's address in its pod range.
     source: IpAddr,
     range: IpNet,
-    pods: Vec<IpAddr>,
+    pods: Vec<PeerPod>,
+}
+
+/// Pods that no policy isolates sort first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PeerPod {
+    pub(super) may_be_isolated: bool,
+    pub(super) address: IpAddr,
 }
 
 impl PodPath {
     /// `None` if none of the peer's `endpoints` is in its pod range.
-    pub(super) fn new(source: IpAddr, range: IpNet, endpoints: impl Iterator<Item = IpAddr>) -> Option<Self> {
-        let pods: Vec<IpAddr> = endpoints.filter(|address| range.contains(address)).take(PODS_MAX).collect();
+    pub(super) fn new(source: IpAddr, range: IpNet, endpoints: impl Iterator<Item = PeerPod>) -> Option<Self> {
+        let pods: Vec<PeerPod> = endpoints.filter(|pod| range.contains(&pod.address)).take(PODS_MAX).collect();
 
         (!pods.is_empty()).then_some(Self { source, range, pods })
+    }
+
+    /// The pod to probe in every round: `previous`, for as long as it qualifies.
+    fn sentinel(&self, previous: Option<IpAddr>) -> Option<IpAddr> {
+        let open = self.pods.iter().filter(|pod| !pod.may_be_isolated).map(|pod| pod.address);
+        open.min_by_key(|address| Some(*address) != previous)
     }
 
     /// The peer's own address in its pod range.
@@ -60,6 +76,16 @@ struct Answers {
     /// An ICMP error between the nodes' own addresses.
     icmp: Option<bool>,
     pod: Option<bool>,
+    sentinel: Option<(IpAddr, bool)>,
+}
+
+/// Which pod's silence counts as a failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Sentinel {
+    #[default]
+    None,
+    Answered(IpAddr),
+    Any,
 }
 
 /// What the rounds so far have shown of a peer.
@@ -69,13 +95,20 @@ pub(super) struct Health {
     has_forwarded: bool,
     /// The last probe of forwarding got no answer.
     is_path_silent: bool,
+    #[serde(default)]
+    sentinel: Sentinel,
     failures: u32,
 }
 
 impl Health {
     /// A peer that has worked and has failed, as one that its witnesses report.
-    pub(super) const FAILED: Self =
-        Self { has_answered: true, has_forwarded: true, is_path_silent: true, failures: FAILURES_TO_AVOID };
+    pub(super) const FAILED: Self = Self {
+        has_answered: true,
+        has_forwarded: true,
+        is_path_silent: true,
+        sentinel: Sentinel::Any,
+        failures: FAILURES_TO_AVOID,
+    };
 
     pub(super) fn is_avoided(self) -> bool {
         self.failures >= FAILURES_TO_AVOID
@@ -91,13 +124,18 @@ impl Health {
         let icmp = async { Some(probe::passes_icmp(silent_path.map(|_| peer.address)?, clock).await) };
         let pod = async {
             let path = path.filter(|_| self.failures > 0)?;
-            let probes: Vec<_> = path.pods.iter().map(|pod| probe::reaches(path.source, *pod, clock)).collect();
+            let probes: Vec<_> = path.pods.iter().map(|pod| probe::reaches(path.source, pod.address, clock)).collect();
             Some(join_all(probes).await.contains(&true))
         };
+        let sentinel = async {
+            let previous = if let Sentinel::Answered(address) = self.sentinel { Some(address) } else { None };
+            let address = path?.sentinel(previous)?;
+            Some((address, probe::refuses_datagram(path?.source, address, clock).await))
+        };
 
-        let (node, forwarding, gateway, icmp, pod) =
-            join5(answers(peer.address, clock), forwarding, gateway, icmp, pod).await;
-        self.after(Answers { node, forwarding, gateway, icmp, pod })
+        let (node, forwarding, gateway, icmp, pod, sentinel) =
+            tokio::join!(answers(peer.address, clock), forwarding, gateway, icmp, pod, sentinel);
+        self.after(Answers { node, forwarding, gateway, icmp, pod, sentinel })
     }
 
     fn after(self, answers: Answers) -> Self {
@@ -107,14 +145,19 @@ impl Health {
         // A path that has never answered may lead through a firewall, so it takes both signs.
         let is_confirmed = if self.has_forwarded { passes_icmp || lacks_gateway } else { passes_icmp && lacks_gateway };
 
+        let is_expected = |address| [Sentinel::Any, Sentinel::Answered(address)].contains(&self.sentinel);
+        let sentinel = answers.sentinel.filter(|(address, has_answered)| *has_answered || is_expected(*address));
+        let is_filtered = sentinel.is_some_and(|(_, has_answered)| !has_answered);
+
         let is_down = self.has_answered && !answers.node;
-        let has_failed = (is_down || (is_path_silent && is_confirmed)) && answers.pod != Some(true);
+        let has_failed = (is_down || is_filtered || (is_path_silent && is_confirmed)) && answers.pod != Some(true);
 
         Self {
             has_answered: self.has_answered || answers.node,
             // A failure of ARP looks like an answer to the probe of forwarding.
             has_forwarded: self.has_forwarded || (answers.node && answers.forwarding == Some(true)),
             is_path_silent,
+            sentinel: sentinel.map_or(Sentinel::None, |(address, _)| Sentinel::Answered(address)),
             failures: if has_failed { self.failures.saturating_add(1).min(FAILURES_TO_AVOID) } else { 0 },
         }
     }
@@ -132,7 +175,24 @@ mod tests {
             gateway: has("gateway"),
             icmp: has("icmp"),
             pod: has("pod"),
+            sentinel: None,
         }
+    }
+
+    #[test]
+    fn a_silent_pod_counts_only_if_it_has_answered_and_no_other_does() {
+        let round = |by, pod: u8, has_answered| Answers {
+            sentinel: Some((IpAddr::from([10, 0, 0, pod]), has_answered)),
+            ..answered(by)
+        };
+        let healthy = Health::default().after(round("node forwarding", 1, true));
+        let is_avoided = |start: Health, answers| start.after(answers).after(answers).after(answers).is_avoided();
+
+        assert!(is_avoided(healthy, round("node forwarding", 1, false)));
+        assert!(is_avoided(Health::FAILED, round("node forwarding", 1, false)), "the witnesses are not overruled");
+        assert!(!is_avoided(healthy, round("node forwarding pod", 1, false)));
+        assert!(!is_avoided(healthy, round("node forwarding", 2, false)), "it may have a firewall of its own");
+        assert!(!is_avoided(healthy, answered("node forwarding")), "a policy may isolate it");
     }
 
     #[test]

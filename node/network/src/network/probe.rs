@@ -101,10 +101,15 @@ fn socket(source: IpAddr, ttl: Option<i32>) -> std::io::Result<TcpSocket> {
 
 /// Whether the peer's ICMP errors arrive at this node's own address. No node listens on this port for UDP.
 pub(super) async fn passes_icmp(peer: IpAddr, clock: &Clock) -> bool {
+    let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    refuses_datagram(any, peer, clock).await
+}
+
+/// Unlike a connection, this reaches no server or sidecar that would log it.
+pub(super) async fn refuses_datagram(source: IpAddr, target: IpAddr, clock: &Clock) -> bool {
     let attempt = async {
-        let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).await?;
-        socket.connect((peer, SERVER_PORT)).await?;
+        let socket = UdpSocket::bind((source, 0)).await?;
+        socket.connect((target, SERVER_PORT)).await?;
         socket.send(&[]).await?;
         socket.ready(tokio::io::Interest::ERROR).await?;
         socket.take_error()

@@ -37,6 +37,8 @@ pub struct Settings {
     pub tunnel_mtu: Option<u32>,
     /// The sandboxes from before a restart, as the runtime reports them.
     pub sandboxes: Vec<ForeignSandbox>,
+    /// The last known state outlives a shutdown, since such pods need a network before the API answers.
+    pub has_static_pods: bool,
     pub localhost_node_ports: bool,
     /// Finds the machine's address, if the node's may change.
     pub detect_address: Option<fn() -> Option<IpAddr>>,

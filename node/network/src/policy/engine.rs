@@ -132,6 +132,10 @@ impl Engine {
         !self.policies.is_empty()
     }
 
+    pub(crate) fn policy_namespaces(&self) -> BTreeSet<String> {
+        self.policies.keys().map(|key| key.0.clone()).collect()
+    }
+
     pub(crate) fn has_ipv6(&self) -> bool {
         self.sandboxes.values().flat_map(|sandbox| &sandbox.addresses).any(IpAddr::is_ipv6)
     }
