@@ -9,6 +9,7 @@ mod progress;
 mod retry;
 mod start;
 mod stop;
+mod takeover;
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -138,6 +139,7 @@ struct Machine {
     runtime: Runtime,
     host: HostParts,
     own_node: OwnNode,
+    has_static_pods: bool,
 }
 
 /// Run the agent until `scope` is cancelled, or a part of the agent or of `scope` fails. Returns once everything it

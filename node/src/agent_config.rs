@@ -92,6 +92,7 @@ impl AgentConfig {
             tunnel_mtu: self.network.pod_mtu,
             localhost_node_ports: self.network.localhost_node_ports,
             detect_address: self.network.detect_address,
+            has_static_pods: self.pods.manifest_path.is_some(),
             ..base
         }
     }

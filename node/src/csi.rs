@@ -154,7 +154,8 @@ impl Drivers {
         }
     }
 
-    pub(crate) async fn add(&self, plugin: Plugin) -> Result<(), CsiError> {
+    /// Before `node_registered` the driver is used, but gets no answer: its registrar would exit on a failure.
+    pub(crate) async fn add(&self, plugin: Plugin, node_registered: &CancellationToken) -> Result<(), CsiError> {
         let Plugin { ref name, endpoint, versions, gone, .. } = plugin;
         if !versions.iter().any(|version| version.trim_start_matches('v').split('.').next() == Some("1")) {
             return Err(CsiError::Version { name: name.clone(), versions });
@@ -170,8 +171,14 @@ impl Drivers {
         let features = offered.capabilities.iter().filter_map(|own| Some(own.rpc.as_ref()?.feature)).collect();
         let root = self.root.clone();
         let paths = blocking(move || DriverPaths::of(&root, &endpoint)).await;
+        let driver = Driver { client, paths, features, info, gone };
+        if !node_registered.is_cancelled() {
+            self.registered.lock().insert(name.clone(), driver.clone());
+            node_registered.cancelled().await;
+        }
+
         let _alone = self.publishing.lock().await;
-        self.registered.lock().insert(name.clone(), Driver { client, paths, features, info, gone });
+        self.registered.lock().insert(name.clone(), driver);
         let published = self.publish().await;
         match &published {
             Ok(()) => tracing::info!(driver = name, "CSI driver registered"),

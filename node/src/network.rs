@@ -63,6 +63,7 @@ pub(crate) fn settings(node: &config::Config) -> Settings {
         sandboxes: Vec::new(),
         localhost_node_ports: false,
         detect_address: None,
+        has_static_pods: false,
         faults: Faults::default(),
     }
 }

@@ -38,7 +38,7 @@ struct Lister {
 impl Lister {
     /// An empty answer would say that no device is in use.
     fn active_pods(&self) -> Result<impl Iterator<Item = Arc<Pod>>, Status> {
-        if !self.shared.is_listed() {
+        if !self.shared.knows_pods() {
             return Err(Status::unavailable("the node has not listed its pods yet"));
         }
         Ok(self.shared.pods.all().into_iter().filter(|pod| !is_over(pod)))

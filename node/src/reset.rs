@@ -19,8 +19,9 @@ use crate::volumes::tmpfs;
 use crate::{agent, kubelet_paths, netlink};
 
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
-const OWN: [&str; 14] = [
+const OWN: [&str; 15] = [
     agent::cache::DIRECTORY,
+    crate::static_pods::saved::DIRECTORY,
     "pods",
     "logs",
     "cni",

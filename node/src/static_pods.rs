@@ -5,6 +5,7 @@
 
 mod manifest;
 pub(crate) mod mirror;
+pub(crate) mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -54,6 +55,7 @@ pub(crate) async fn start(
     let mut source =
         Source { directory: directory.to_owned(), runner: runner.clone(), shared: shared.clone(), files: None, pods };
 
+    source.restore().await;
     source.scan().await;
     scope.spawn_lasting_until_cancelled("static-pods", async move {
         loop {
@@ -67,6 +69,19 @@ pub(crate) async fn start(
 }
 
 impl Source {
+    /// Adds the last good versions that the cache lacks, as it does after a reboot.
+    async fn restore(&mut self) {
+        let machine = admission::Machine { has_apparmor: machine::has_apparmor(&self.runner.config).await };
+        let copies = saved::load(&self.runner.config.root_dir).await.inspect_err(|error| self.report_copy(error));
+
+        for (file, text) in copies.unwrap_or_default() {
+            match text.and_then(|text| self.parse(&file, &text, machine)) {
+                Ok(pod) => _ = self.pods.entry(file).or_insert(pod),
+                Err(error) => self.report_copy(format!("{file}: {error}")),
+            }
+        }
+    }
+
     async fn scan(&mut self) {
         let directory = self.directory.clone();
         let files = blocking(move || read_directory(&directory)).await.map_err(|error| error.to_string());
@@ -76,7 +91,12 @@ impl Source {
 
         let machine = admission::Machine { has_apparmor: machine::has_apparmor(&self.runner.config).await };
         match &files {
-            Ok(files) => self.update(files, machine),
+            Ok(files) => {
+                let manifests = self.update(files, machine);
+                if let Err(error) = saved::store(&self.runner.config.root_dir, manifests).await {
+                    self.report_copy(error);
+                }
+            }
             Err(error) => self.report("", error),
         }
 
@@ -84,7 +104,8 @@ impl Source {
         *self.shared.static_pods.lock() = Some(self.pods.values().cloned().collect());
     }
 
-    fn update(&mut self, files: &Files, machine: admission::Machine) {
+    fn update(&mut self, files: &Files, machine: admission::Machine) -> saved::Manifests {
+        let mut manifests = saved::Manifests::new();
         let mut previous = std::mem::take(&mut self.pods);
         let mut names = BTreeSet::new();
 
@@ -95,14 +116,18 @@ impl Source {
         for (file, text) in files {
             let parsed = text.clone().and_then(|text| self.parse(file, &text, machine));
             let parsed = parsed.inspect_err(|error| self.report(file, error));
+            let valid_text = text.clone().ok().filter(|_| parsed.is_ok());
             let Some(pod) = parsed.ok().or_else(|| previous.remove(file)) else { continue };
 
             if names.insert((pod.namespace(), pod.name_any())) {
                 self.pods.insert(file.clone(), pod);
+                manifests.insert(file.clone(), valid_text);
             } else {
                 self.report(file, "another file defines a pod of the same name; remove one of them");
             }
         }
+
+        manifests
     }
 
     fn parse(&self, file: &str, text: &str, machine: admission::Machine) -> Result<Arc<Pod>, String> {
@@ -113,13 +138,19 @@ impl Source {
 
     fn report(&self, file: &str, error: &str) {
         let message = format!("{} is not applied: {error}", self.directory.join(file).display());
-        tracing::warn!("{message}");
-        self.runner.events.record(
-            node_reference(&self.runner.config.name),
-            Level::Warning,
-            "InvalidStaticPod",
-            message,
+        self.warn("InvalidStaticPod", message);
+    }
+
+    fn report_copy(&self, error: impl std::fmt::Display) {
+        let message = format!(
+            "cannot use the copies of static pods in the data directory ({error}); repair any invalid file before a reboot"
         );
+        self.warn("FailedStaticPodCopy", message);
+    }
+
+    fn warn(&self, reason: &'static str, message: String) {
+        tracing::warn!("{message}");
+        self.runner.events.record(node_reference(&self.runner.config.name), Level::Warning, reason, message);
     }
 }
 

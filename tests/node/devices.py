@@ -12,6 +12,7 @@ from pathlib import Path
 
 from driver import Message
 from harness.commands import succeeds
+from outage import crash_and_await, kill_member, server, start_member, stop
 from plugins import CDI, KUBELET, Driver, Plugin, ask, each
 from rig import WORK, sh, until
 from settings import (
@@ -129,6 +130,29 @@ def runtime_without_cdi(machine: Machine) -> None:
     install_sample(machine, CDI_ENABLED="true")
     pod("user", container=wanting(SAMPLE))
     await_field("pod/user", ".status.containerStatuses[0].state.waiting.message", "but the runtime would ignore it")
+
+
+def plugins_without_api(machine: Machine) -> None:
+    """An agent that has never reached the API registers plugins, and restarts a container with its device."""
+    machine.node(keep_pods=True)
+    plugin = Plugin(GPU)
+    plugin.list("A")
+    pod("user", server("user"), wanting(GPU))
+    await_running("user")
+    stop(machine.agent)
+    kill_member(machine)
+    plugin.stop()
+
+    machine.node(keep_pods=True)
+    plugin = Plugin(GPU)
+    plugin.list("AB")
+    driver = Driver("one")
+    until("the driver's registration", lambda: "NotifyRegistrationStatus" in driver.calls)
+    crash_and_await("user")
+    assert "PreStartContainer" in plugin.calls and Message(resources_of("user").get(2)).text(2) == "a"
+
+    start_member(machine)
+    await_amounts(GPU, 2, 2)
 
 
 def faulty_plugins(machine: Machine) -> None:
@@ -300,7 +324,7 @@ def by_hand_and_simulated(machine: Machine) -> None:
 
 
 CASES = {case.__name__: case for case in (sample_plugin, sample_plugin_with_cdi, runtime_without_cdi, faulty_plugins, claims,
-                                          claims_at_shutdown, claims_of_upstream_driver, huge_pages, by_hand_and_simulated)}
+                                          claims_at_shutdown, claims_of_upstream_driver, plugins_without_api, huge_pages, by_hand_and_simulated)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

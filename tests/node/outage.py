@@ -113,6 +113,76 @@ def without_api(machine: Machine) -> None:
     until("no cache", lambda: not CACHE.is_mount())
 
 
+def agent_log(machine: Machine) -> str:
+    return (machine.logs / f"node-{machine.processes.index(machine.agent)}.log").read_text()
+
+
+def interrupted_start(machine: Machine) -> None:
+    """Containers restart under an agent that has registered, but got no list of pods or could not set up their volumes."""
+    machine.node(keep_pods=True)
+    apply("Secret", "s", stringData={"KEY": "old"})
+    pod("web", f"test -s /s/KEY && {server('web')}", {"volumeMounts": [{"name": "s", "mountPath": "/s"}]}, volumes=[{"name": "s", "secret": {"secretName": "s"}}])
+    await_ready("web")
+    stop(machine.agent)
+
+    flow_control = "flowcontrol.apiserver.k8s.io/v1"
+    limited = {"nominalConcurrencyShares": 0, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}}
+    apply("PriorityLevelConfiguration", "closed", flow_control, spec={"type": "Limited", "limited": limited})
+    rule = {"subjects": [{"kind": "Group", "group": {"name": "system:nodes"}}],
+            "resourceRules": [{"verbs": ["list", "watch"], "apiGroups": [""], "resources": ["pods"], "clusterScope": True}]}
+    apply("FlowSchema", "closed", flow_control, spec={"matchingPrecedence": 2, "priorityLevelConfiguration": {"name": "closed"}, "rules": [rule]})
+    machine.node(keep_pods=True)
+    until("the cached pods", lambda: any(text in agent_log(machine) for text in ("managing the cached ones", "starting without the API")))
+    crash_and_await("web")
+
+    sh("kubectl", "delete", "secret/s", "flowschema/closed")
+    await_event("pod/web", "FailedMount")
+    kill_member(machine)
+    crash_and_await("web")
+    start_member(machine)
+    apply("Secret", "s", stringData={"KEY": "new"})
+    until("the new Secret", lambda: Path(f"/proc/{pid('web')}/root/s/KEY").read_text() == "new")
+
+
+def long_absence(machine: Machine) -> None:
+    """Without the API, a pod that stopped while no agent ran restarts only if it cannot have been replaced."""
+    machine.node(keep_pods=True)
+    pod("movable", server("movable"))
+    pod("running", server("running"))
+    pod("tolerant", server("tolerant"), tolerations=[{"operator": "Exists"}])
+    await_ready("movable", "running", "tolerant")
+    stop(machine.agent)
+    kill_member(machine)
+
+    sh("kill", "-KILL", pid("movable"), pid("tolerant"))
+    tasks = ("ctr", "-a", f"{DATA}/node/containerd/c.sock", "-n", "k8s.io", "tasks", "list", "-q")
+    until("three sandboxes and one container", lambda: len(sh(*tasks).split()) == 4)
+    sh("touch", "-d", "1 hour ago", CACHE / "pods.v1.json")
+    machine.node(keep_pods=True)
+    until("the pod that tolerates any absence", lambda: pid("tolerant"))
+    crash_and_await("running")
+    assert not pid("movable")
+
+    start_member(machine)
+    until("the pod that has not moved after all", lambda: pid("movable"))
+
+
+def eviction_without_api(machine: Machine) -> None:
+    """An agent that has never reached the API evicts under pressure, and reports that later."""
+    machine.node(keep_pods=True)
+    pod("victim", server("victim"))
+    pod("critical", server("critical"), priorityClassName="system-node-critical")
+    await_ready("victim", "critical")
+    stop(machine.agent)
+    kill_member(machine)
+
+    machine.node(keep_pods=True, eviction_hard="pid.available<1G")
+    until("the eviction", lambda: not pid("victim"))
+    start_member(machine)
+    await_field("pod/victim", ".status.reason", "Evicted")
+    assert pid("critical")
+
+
 def keep_pods(machine: Machine) -> None:
     """No request fails through a restart, also with a damaged cache. The file overrides the unit's variable."""
     def answers() -> bool:
@@ -317,7 +387,7 @@ def node_settings(machine: Machine) -> None:
     await_field("pod/other", ".status.reason", "SysctlForbidden")
 
 
-CASES = {case.__name__: case for case in (without_api, keep_pods, shutdown, logind, static_pods, node_settings)}
+CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods, shutdown, logind, static_pods, node_settings)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::durable::{self, Access};
@@ -108,6 +108,13 @@ pub(super) fn has_pods(root: &Path) -> bool {
     root.join(DIRECTORY).join(PODS).exists()
 }
 
+/// How long ago the previous agent last ran.
+pub(super) async fn downtime(root: &Path, clock: &Clock) -> Duration {
+    let touched = tokio::fs::metadata(root.join(DIRECTORY).join(PODS)).await.and_then(|file| file.modified());
+
+    touched.ok().and_then(|touched| SystemTime::from(clock.wall()).duration_since(touched).ok()).unwrap_or_default()
+}
+
 /// For a node whose pods have stopped.
 pub(super) async fn discard(root: &Path) {
     let directory = root.join(DIRECTORY);
@@ -143,6 +150,9 @@ impl Writer {
         while !is_last {
             is_last = self.clock.timeout(SAVE_PERIOD, scope.cancelled()).await.is_ok();
             let has_all_pods = self.shared.is_listed() || self.shared.is_offline();
+            if has_all_pods {
+                self.touch().await;
+            }
             if !has_all_pods || saved.as_ref().is_some_and(|saved| saved.is_same(&self.snapshot())) {
                 continue;
             }
@@ -162,9 +172,23 @@ impl Writer {
         }
     }
 
-    fn snapshot(&self) -> Snapshot {
-        let mut pods = self.shared.pods.all();
+    /// See [`downtime`].
+    async fn touch(&self) {
+        let path = self.root.join(DIRECTORY).join(PODS);
+        let now = self.clock.wall().into();
+
+        let _absent_without_pods = blocking(move || std::fs::File::open(path)?.set_modified(now)).await;
+    }
+
+    fn pods(&self) -> Vec<Arc<Pod>> {
+        let mut pods = self.shared.deferred.lock().clone();
+        pods.extend(self.shared.pods.all());
         pods.retain(|pod| !is_over(pod));
+        pods
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let pods = self.pods();
 
         let namespaces: BTreeSet<_> =
             pods.iter().map(|pod| pod.metadata.namespace.as_deref()).chain([Some("default")]).collect();
@@ -175,7 +199,7 @@ impl Writer {
     }
 
     fn references(&self) -> BTreeSet<Reference> {
-        self.shared.pods.all().iter().filter(|pod| !is_over(pod)).flat_map(|pod| copies::references(pod)).collect()
+        self.pods().iter().flat_map(|pod| copies::references(pod)).collect()
     }
 
     /// Containers that an earlier release started, or whose cache was lost, have left no copies.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Clock, Scope};
+use tokio_util::sync::CancellationToken;
 
 use crate::csi;
 use crate::devices::Devices;
@@ -20,29 +21,30 @@ use crate::pod_resources;
 pub(super) struct Plugins {
     pub devices: Arc<Devices>,
     pub csi: Arc<csi::Drivers>,
+    /// Cancelled once the Node is registered.
+    pub registered: CancellationToken,
     pub scope: Scope,
+}
+
+/// Takes over the resources and ResourceSlices that the API shows of the node's devices.
+pub(super) async fn reconcile_devices(devices: &Arc<Devices>, root: &Path, node: &Node, scope: &Scope) {
+    match Footprint::load(root).await {
+        Ok(Some(_)) => {}
+        Ok(None) => {
+            let capacity = node.status.as_ref().and_then(|status| status.capacity.clone());
+            devices.adopt_resources(capacity.unwrap_or_default().into_keys()).await;
+        }
+        Err(error) => tracing::warn!(%error, "cannot read {FOOTPRINT_FILE}; the node writes it again"),
+    }
+
+    scope.spawn_lasting_until_cancelled("resource-slices", devices.clone().wipe_slices());
 }
 
 impl Plugins {
     /// The two sockets are below `/var/lib/kubelet` if the node serves the kubelet's paths, and else below `root`. They are
     /// not bind-mounted like the other paths, since a mount would hide them from plugins that are already running.
-    pub(super) async fn start(
-        self,
-        root: &Path,
-        has_kubelet_paths: bool,
-        node: &Node,
-        shared: Arc<Shared>,
-        clock: &Clock,
-    ) {
+    pub(super) async fn start(self, root: &Path, has_kubelet_paths: bool, shared: Arc<Shared>, clock: &Clock) {
         let (devices, scope) = (self.devices.clone(), self.scope.clone());
-        match Footprint::load(root).await {
-            Ok(Some(_)) => {}
-            Ok(None) => {
-                let capacity = node.status.as_ref().and_then(|status| status.capacity.clone());
-                devices.adopt_resources(capacity.unwrap_or_default().into_keys()).await;
-            }
-            Err(error) => tracing::warn!(%error, "cannot read {FOOTPRINT_FILE}; the node writes it again"),
-        }
         let base = if has_kubelet_paths { Path::new(KUBELET_DIR) } else { root };
         let report = |directory: &str, error: std::io::Error| {
             let socket = base.join(directory).join(SOCKET_NAME);
@@ -64,7 +66,6 @@ impl Plugins {
             }
             Err(error) => report(POD_RESOURCES, error),
         }
-        scope.spawn_lasting_until_cancelled("resource-slices", devices.wipe_slices());
         let directory = root.join(registry::DIRECTORY);
         let followed = registry::follow(directory, Arc::new(self), clock.clone(), scope.clone());
         scope.spawn_lasting_until_cancelled("plugin-registry", followed);
@@ -75,7 +76,7 @@ impl Handler for Plugins {
     fn register(&self, plugin: Plugin) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             match plugin.kind.as_str() {
-                "CSIPlugin" => self.csi.add(plugin).await.map_err(|error| error.to_string()),
+                "CSIPlugin" => self.csi.add(plugin, &self.registered).await.map_err(|error| error.to_string()),
                 "DevicePlugin" => self.devices.add_plugin(plugin, &self.scope).await,
                 "DRAPlugin" => self.devices.add_driver(plugin, &self.scope),
                 other => Err(format!(

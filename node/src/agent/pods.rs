@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_env::{Env, Scope};
 
 use super::Scopes;
-use super::cache::{Snapshot, Writer};
+use super::cache::{self, Snapshot, Writer};
 use super::retry::Patience;
-use super::start::running_sandboxes;
+use super::takeover::{self, Takeover};
 use crate::agent_config::AgentConfig;
 use crate::events::Recorder;
 use crate::eviction;
@@ -20,8 +20,6 @@ use crate::own_node::OwnNode;
 use crate::pod::manager;
 use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
-use crate::pod_spec::origin::is_static;
-use crate::runtime::Runtime;
 use crate::server;
 use crate::static_pods::{self, mirror};
 
@@ -75,21 +73,17 @@ impl LocalPods {
 
     /// Hands the pods to `shared`, and keeps the cache from now on.
     pub(super) async fn start(self, runner: &PodRunner, shared: &Arc<Shared>, node: OwnNode, scope: &Scope) {
-        let mut pods = self.cached;
+        let pods = self.cached;
         if let Some(directory) = &self.manifest_path {
             static_pods::start(directory, &pods, runner, shared, scope).await;
+        } else {
+            static_pods::saved::discard(&runner.config.root_dir).await;
         }
         scope.spawn_lasting_until_cancelled("mirror-pods", mirror::run(runner.clone(), shared.clone(), node));
 
-        // The cache may lag. A pod that no longer has its sandbox may have been deleted, and run elsewhere.
-        pods.retain(|pod| shared.is_offline() || is_static(pod));
-        if let Runtime::Cri(runtime) = &runner.runtime
-            && !pods.is_empty()
-        {
-            let sandboxes = running_sandboxes(runtime, &runner.env).await;
-            pods.retain(|pod| sandboxes.iter().any(|sandbox| pod.metadata.uid.as_ref() == Some(&sandbox.uid)));
+        if !pods.is_empty() {
+            take_over(pods, runner, shared).await;
         }
-        shared.pods.restore(pods);
 
         let writer = Writer {
             root: runner.config.root_dir.clone(),
@@ -101,5 +95,27 @@ impl LocalPods {
             clock: runner.env.clock.clone(),
         };
         writer.start(scope);
+    }
+}
+
+async fn take_over(cached: Vec<Arc<Pod>>, runner: &PodRunner, shared: &Shared) {
+    let downtime = cache::downtime(&runner.config.root_dir, &runner.env.clock).await;
+    let mut retry = Patience::new("the runtime does not list its pods", &runner.env);
+    let observed = loop {
+        match runner.runtime.observe().await {
+            Ok(observed) => break observed,
+            Err(error) => retry.wait(error.to_string()).await,
+        }
+    };
+
+    for pod in cached {
+        let Some(observed) = pod.metadata.uid.as_ref().and_then(|uid| observed.get(uid)) else { continue };
+        match takeover::decide(&pod, observed, shared.is_offline(), downtime) {
+            Takeover::Now => shared.pods.restore(vec![pod]),
+            Takeover::Deferred => shared.deferred.lock().push(pod),
+            Takeover::Never => {
+                tracing::info!(pod = pod.metadata.name, "a stopped pod waits for the API, since it may have moved")
+            }
+        }
     }
 }

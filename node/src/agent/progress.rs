@@ -57,6 +57,7 @@ impl ApiProgress {
 
         if !self.online.is_cancelled() {
             tracing::info!("starting without the API: only static pods and pods that already run are managed");
+            shared.awaits_api.send_replace(true);
             shared.start_offline();
         }
     }

@@ -7,10 +7,10 @@ use futures::future::try_join3;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
-use quorate_env::Env;
+use quorate_env::{Env, Scope};
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use super::plugins::Plugins;
+use super::plugins::{Plugins, reconcile_devices};
 use super::pods::{LocalPods, start_pods};
 use super::progress::ApiProgress;
 use super::retry::Patience;
@@ -30,6 +30,7 @@ use crate::machine::NodeResources;
 use crate::network;
 use crate::network::foreign::ForeignPods;
 use crate::objects::Objects;
+use crate::own_node::OwnNode;
 use crate::pod::fields::Allocatable;
 use crate::pod::run::{HostParts, MEASURES_MAX, PodRunner};
 use crate::pod::shared::Shared;
@@ -73,6 +74,7 @@ pub(super) async fn start(
         runtime: runtime.clone(),
         host,
         own_node: own_node.clone(),
+        has_static_pods: settings.pods.manifest_path.is_some(),
     });
     launch_runtime(&config, &runtime, scopes, held).await?;
     settings.on_runtime_started.inspect(|notify| notify());
@@ -93,7 +95,8 @@ pub(super) async fn start(
 
     let local = if host.is_some() { Some(LocalPods::load(&settings, &mut objects, &events, &env).await) } else { None };
     let api = ApiProgress::new(local.as_ref().is_some_and(|local| local.can_start_offline), claim, &env);
-    let plugins = host.is_some().then(|| Plugins { devices: devices.clone(), csi, scope: scopes.node.clone() });
+    let plugins =
+        Plugins { devices: devices.clone(), csi, registered: api.registered.clone(), scope: scopes.node.clone() };
     let images = Images::new(runtime.clone(), objects.accepting_stale(true), events.clone(), env.clone());
     let foreign_pods = None;
     let runner =
@@ -103,8 +106,8 @@ pub(super) async fn start(
     let register = async {
         claim.acquire(&scopes.node).await;
         let registered = registration.register().await;
-        if let Some(plugins) = plugins {
-            Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, &registered, shared.clone(), &env.clock)).await;
+        if runner.host.is_some() {
+            reconcile_devices(&runner.devices, &config.root_dir, &registered, &scopes.node).await;
         }
         registration.start(registered.status, &scopes.node);
         api.registered.cancel();
@@ -115,6 +118,7 @@ pub(super) async fn start(
     let connect = async {
         api.wait_for(&api.registered).await;
         if let (Some(host), Runtime::Cri(cri)) = (&runner.host, runtime) {
+            Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, shared.clone(), &env.clock)).await;
             let network = network::Settings { faults, ..network_config(&settings, runtime, &health, env).await? };
             prepare_machine(host, cri, &resources, &runner, scopes).await?;
             start_network(network, machine_in, cri, &runner, scopes).await?;
@@ -138,13 +142,18 @@ pub(super) async fn start(
     };
 
     try_join3(Box::pin(register), Box::pin(connect), Box::pin(run_pods)).await?;
-    if let Some((tunnel, server)) = settings.network.reverse_tunnel.clone().zip(config.server.listen) {
-        tunnel.start(server, own_node, runner.client.clone(), env, &scopes.node);
-    }
-    network_ready_in.send_replace(true);
-    // The channel's end lives as long as the node reports.
-    scopes.node.spawn_until_cancelled("network-ready", async move { network_ready_in.closed().await });
+    finish(&settings, &runner, own_node, network_ready_in, &scopes.node);
     Ok(())
+}
+
+fn finish(settings: &AgentConfig, runner: &PodRunner, node: OwnNode, ready: watch::Sender<bool>, scope: &Scope) {
+    if let Some((tunnel, server)) = settings.network.reverse_tunnel.clone().zip(settings.node.server.listen) {
+        tunnel.start(server, node, runner.client.clone(), &runner.env, scope);
+    }
+
+    ready.send_replace(true);
+    // The channel's end lives as long as the node reports.
+    scope.spawn_until_cancelled("network-ready", async move { ready.closed().await });
 }
 
 async fn prepare_machine(
@@ -196,7 +205,7 @@ async fn with_credentials(
         .with_verifier(verifier.await)
 }
 
-/// Returns when the network's rules are in force, which may need the API. Pods can start once `ready` is used or dropped.
+/// Returns when the network's rules match the API. Pods can start once `ready` is used or dropped.
 async fn start_network(
     mut network: network::Settings,
     ready: oneshot::Sender<Option<ForeignPods>>,
@@ -216,7 +225,7 @@ async fn start_network(
     if let Some(ready) = ready {
         drop(ready.send(handle.foreign_pods.clone()));
     }
-    if let Err(error) = handle.loaded().await {
+    if let Err(error) = handle.synced().await {
         tracing::debug!(%error, "the network has stopped while it was loading");
     }
     // The network stops with its last handle, and without the pod network no CNI server holds one.
@@ -227,7 +236,7 @@ async fn start_network(
     Ok(())
 }
 
-pub(super) async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<Sandbox> {
+async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<Sandbox> {
     let mut patience = Patience::new("the runtime does not list its pods", env);
     loop {
         match runtime.ready_sandboxes().await {

@@ -139,7 +139,7 @@ async fn has_no_pods(machine: &Machine) -> bool {
 
 async fn remove_network(machine: &Machine) {
     let scope = Scope::root("network-removal");
-    let config = network::settings(&machine.config);
+    let config = network::Settings { has_static_pods: machine.has_static_pods, ..network::settings(&machine.config) };
     let removal = network::remove(&config, &machine.env, &scope);
     match machine.env.clock.timeout(PART_LIMIT, removal).await {
         Ok(Ok(())) => {}

@@ -70,6 +70,7 @@ impl Config {
             sandboxes: Vec::new(),
             localhost_node_ports: false,
             detect_address: None,
+            has_static_pods: false,
             faults: Faults::default(),
         }
     }

@@ -86,8 +86,8 @@ impl Evictor {
     async fn pass(&mut self) -> Duration {
         let period = if self.runner.runtime.is_simulated() { SLOW_PERIOD } else { MEASURE_PERIOD };
         // Until all pods are known, neither the right victim nor the images in use are.
-        let Some((levels, breach)) = self.measure().await.filter(|_| self.shared.is_listed()) else { return period };
-        if self.runner.env.clock.now() >= self.image_gc_due {
+        let Some((levels, breach)) = self.measure().await.filter(|_| self.shared.knows_pods()) else { return period };
+        if self.shared.is_listed() && self.runner.env.clock.now() >= self.image_gc_due {
             self.collect_images(&levels).await;
         }
         let Some(mut breach) = breach else { return period };

@@ -205,6 +205,7 @@ impl Manager {
         let mut relist = clock.interval(period);
         let (mut look, mut due, mut allowed_at): (Look, bool, _) = (None, false, clock.now());
         let mut looked_at = clock.now();
+        let list_deadline = clock.now() + local::LIST_TIMEOUT;
         loop {
             tokio::select! {
                 event = events.next() => match event {
@@ -218,6 +219,7 @@ impl Manager {
                     }
                 }
                 Some(leave) = leaves.recv() => self.leave(leave),
+                () = clock.sleep_until(list_deadline), if self.has_deferred() => self.adopt_deferred(),
                 _ = relist.tick() => due = true,
                 () = runtime.changed(), if !due => due = true,
                 () = clock.sleep_until(allowed_at), if due && look.is_none() => {

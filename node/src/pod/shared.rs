@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     pub mirrors: Mutex<BTreeMap<String, Arc<Pod>>>,
     /// While true, the node is not ready to take pods from the API.
     pub awaits_api: watch::Sender<bool>,
+    /// From the previous agent's cache. They get workers only if the API does not list the node's pods in time.
+    pub deferred: Mutex<Vec<Arc<Pod>>>,
     has_started_offline: AtomicBool,
     is_listed: AtomicBool,
     /// By pod uid.
@@ -63,12 +65,17 @@ impl Shared {
         self.has_started_offline.load(Ordering::Acquire) && !self.is_listed()
     }
 
+    /// Whether the pods that may run here have their workers, from the API or from the cache.
+    pub(crate) fn knows_pods(&self) -> bool {
+        self.is_listed() || (self.is_offline() && self.pods.observed().is_some() && self.deferred.lock().is_empty())
+    }
+
     pub(crate) fn start_offline(&self) {
-        self.awaits_api.send_replace(true);
         self.has_started_offline.store(true, Ordering::Release);
     }
 
     pub(crate) fn set_listed(&self) {
+        self.deferred.lock().clear();
         self.is_listed.store(true, Ordering::Release);
     }
 

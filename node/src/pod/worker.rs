@@ -32,6 +32,7 @@ use crate::probes::Prober;
 use crate::runtime::{PodObservation, Runtime};
 use crate::volumes::Volumes;
 
+mod adoption;
 mod clock;
 mod devices;
 mod drift;
@@ -173,6 +174,8 @@ struct Worker {
     sandbox_refusals: u32,
     /// The volumes are as the previous agent left them, and are set up once the API answers.
     has_adopted_volumes: bool,
+    /// The API was lost after it had listed the pod, and before the volumes were set up again.
+    has_lost_api: bool,
     refresh_due: Option<Timestamp>,
     /// The pod's labels and annotations that its volumes have shown last.
     shown_metadata: Option<Metadata>,
@@ -223,6 +226,7 @@ impl Worker {
             scope,
             sandbox_refusals: 0,
             has_adopted_volumes: false,
+            has_lost_api: false,
             refresh_due: None,
             shown_metadata: None,
             measure_due: None,
@@ -244,6 +248,7 @@ impl Worker {
                 }
             };
             messages::collect(&self.runner, &pod, &observed, &mut self.memory).await;
+            self.check_api(&observed).await;
             let Some(wake_at) = self.advance(&observed).await else { return };
             if wake_at.is_none() && self.may_park() {
                 let clock = self.runner.env.clock.clone();
@@ -281,7 +286,7 @@ impl Worker {
         if let (None, Some(refusal)) = (&self.memory.verdict, &desired.refused) {
             self.memory.verdict = Some(Verdict::refused(refusal.clone()));
         }
-        if self.has_adopted_volumes && !self.shared.is_offline() && self.memory.volumes == VolumeState::Mounted {
+        if self.has_adopted_volumes && !self.is_offline() && self.memory.volumes == VolumeState::Mounted {
             self.has_adopted_volumes = false;
             self.memory.volumes = VolumeState::Unknown;
         }
@@ -376,7 +381,7 @@ impl Worker {
         let work = action.work();
         if matches!(action, Action::MountVolumes) {
             self.shown_metadata = Some(metadata(&at.pod));
-            self.has_adopted_volumes = self.shared.is_offline() && !is_static(&at.pod);
+            self.has_adopted_volumes = self.is_offline() && !is_static(&at.pod);
         }
         let adopts = self.has_adopted_volumes && action == Action::MountVolumes;
         if let Action::StartContainer { name, .. } = &action {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -11,7 +12,27 @@ use crate::pod::worker::Desired;
 use crate::pod_spec::origin::is_static;
 use crate::runtime::PodObservation;
 
+/// How long deferred pods wait for the API: as long as a crashed container's first back-off.
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
 impl Manager {
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.shared.deferred.lock().is_empty()
+    }
+
+    pub(super) fn adopt_deferred(&mut self) {
+        tracing::info!("the API has not listed the node's pods; managing the cached ones");
+        self.shared.start_offline();
+
+        let deferred = self.shared.deferred.lock().clone();
+        for pod in deferred {
+            if !self.workers.contains_key(&PodKey::of(&pod).uid) {
+                self.adopt(pod);
+            }
+        }
+        self.shared.deferred.lock().clear();
+    }
+
     pub(super) fn adopt(&mut self, pod: Arc<Pod>) {
         let uid = PodKey::of(&pod).uid;
 
