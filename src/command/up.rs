@@ -29,6 +29,8 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
     let place = Home::new(flags)?;
     let machine = replace::machine(&flags.common, Role::Member)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
+    let address = node_agent::address(&flags.node);
+    let follows_address = follows_address(flags);
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let env = Env::real();
@@ -43,7 +45,10 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             never = kubeconfig => match never {},
-            failed = live(flags, &place, &control_plane, &env, &node) => failed,
+            failed = live(flags, &place, &control_plane, follows_address, &env, &node) => {
+                let has_moved = follows_address && default_paths::routed_address().is_some_and(|now| now != address);
+                failed.or_else(|error| has_moved.then(replace::restart).ok_or(error))
+            }
             refused = manifests::keep_applied(flags.api.manifests.as_deref(), &place.name, &control_plane) => refused,
             failed = control_plane.failed() => Err(failed),
         };
@@ -128,6 +133,12 @@ fn has_real_pods(flags: &Up) -> bool {
     has_node(flags) && node_agent::runtime_kind(&flags.node) == RuntimeKind::Containerd
 }
 
+/// Whether the same command can start again at another address. `--replace-pki` must not be repeated.
+fn follows_address(flags: &Up) -> bool {
+    let is_fixed = flags.node.node_address.is_some() || flags.api.listen.ip() == node_agent::address(&flags.node);
+    has_real_pods(flags) && !is_fixed && !flags.api.replace_pki
+}
+
 fn api_for_pods(flags: &Up) -> SocketAddr {
     SocketAddr::new(node_agent::address(&flags.node), flags.api.listen.port())
 }
@@ -139,7 +150,14 @@ fn api_for_node(flags: &Up) -> SocketAddr {
 }
 
 /// Waits for readiness, starts the node, and ends only when the node fails.
-async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env, scope: &Scope) -> anyhow::Result<()> {
+async fn live(
+    flags: &Up,
+    place: &Home,
+    control_plane: &ControlPlane,
+    follows_address: bool,
+    env: &Env,
+    scope: &Scope,
+) -> anyhow::Result<()> {
     control_plane.ready().await?;
     announce_ready(&place.kubeconfig, flags.api.hub);
     if !has_node(flags) {
@@ -183,6 +201,9 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     let identity = Identity::node(&place.name);
     let client = kube::Client::new(control_plane.server.in_process(identity, None), "default");
     config.owns_name = true;
+    if follows_address {
+        config.network.detect_address = Some(default_paths::routed_address);
+    }
     if trial::is_on_trial() {
         upgrade::node::follow(
             replace::machine(&flags.common, Role::Member)?,

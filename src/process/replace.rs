@@ -45,10 +45,25 @@ pub(crate) fn report_healthy() {
     }
 }
 
-/// After the shutdown: becomes the supervisor if a trial was requested. Returns only if none was, or with an error.
+/// Makes this process start again after its shutdown, with the same arguments.
+pub(crate) fn restart() {
+    tracing::info!("restarting; pods keep running");
+    shutdown::restart();
+}
+
+/// After the shutdown: becomes the supervisor of a trial, or restarts. Returns if neither was requested, or with an error.
 pub(crate) fn begin_if_requested() -> anyhow::Result<()> {
     stderr::flush();
-    REQUESTED.get().filter(|_| shutdown::is_restart()).map_or(Ok(()), trial::begin)
+    if !shutdown::is_restart() {
+        return Ok(());
+    }
+    if let Some(trial) = REQUESTED.get() {
+        return trial::begin(trial);
+    }
+
+    let program = trial::installed_path()?;
+    let error = std::process::Command::new(&program).args(std::env::args_os().skip(1)).exec();
+    Err(error).with_context(|| format!("restarting {}", program.display()))
 }
 
 /// The supervisor. Returns only after a signal, or with an error.
