@@ -138,6 +138,30 @@ def a_broken_path_is_avoided(cluster: Cluster) -> None:
         machine.run("nft delete table ip blocked")
 
 
+def a_forwarding_firewall_is_avoided(cluster: Cluster) -> None:
+    """A NetworkPolicy that silences the probed pod does not count as one."""
+    def await_probes() -> None:
+        chain = "chain in { type filter hook prerouting priority 0; ip ttl 1 ip saddr %s counter; }"
+        cluster.peer.run("nft -f -", stdin=f"table ip rounds {{\n{chain % get('node/n2')['spec']['podCIDR']}\n}}\n")
+        eventually("five rounds of probes pass", lambda: int(cluster.peer.run("nft list table ip rounds").split("packets ")[1].split()[0]) >= 5)
+        cluster.peer.run("nft delete table ip rounds")
+
+    isolation = get("networkpolicy/isolated")["spec"]
+    kubectl("delete", "networkpolicy", "isolated")
+    await_probes()
+    cluster.peer.run("nft -f -", stdin="table ip blocked {\nchain through { type filter hook forward priority 0; policy drop; }\n}\n")
+    began = time.monotonic()
+    cluster.await_endpoints("a node that drops forwarded packets is avoided", "near")
+    print(f"that took {time.monotonic() - began:.1f} s")
+    cluster.peer.run("nft delete table ip blocked")
+    cluster.await_endpoints("it is used again", "near", "far")
+
+    apply("NetworkPolicy", "isolated", {"podSelector": {}, "ingress": [{"ports": [{"port": 8080}]}]})
+    await_probes()
+    cluster.await_endpoints("a node whose pods became isolated is used", "near", "far")
+    apply("NetworkPolicy", "isolated", isolation)
+
+
 def a_new_address_is_followed(cluster: Cluster) -> None:
     peer = cluster.peer
     peer.stop(signal.SIGKILL)
@@ -185,6 +209,7 @@ def main(outside: Host, quorate: str) -> None:
     udp_flows_move_at_every_address(cluster, outside)
     settings_are_repaired(cluster)
     a_broken_path_is_avoided(cluster)
+    a_forwarding_firewall_is_avoided(cluster)
     a_new_address_is_followed(cluster)
     the_agent_restarts_without_the_api(cluster)
 
