@@ -1,6 +1,7 @@
 //! `quorate status`: the members as one of them sees them, and the nodes.
 
 mod can_lose;
+mod fresh;
 
 use quorate_env::{Clock, Env};
 use quorate_operations::status::{ask, ask_member, render};
@@ -13,6 +14,9 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
         let clock = Clock::real();
         let status = if flags.store.is_empty() {
             let (client, _ca) = command::token::connect(&flags.client).await?;
+            if !flags.can_lose.is_empty() {
+                fresh::await_heartbeats(&client, &clock).await?;
+            }
             let status = ask(&client, &clock).await?;
             if !flags.can_lose.is_empty() {
                 return can_lose::answer(client, &status, &flags.can_lose, Env::real()).await;
