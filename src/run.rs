@@ -12,3 +12,4 @@ mod hub_routes;
 mod leader_parts;
 pub(crate) mod manifests;
 pub(crate) mod node_agent;
+mod rehearsal;

@@ -19,7 +19,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `kubeconfig`, `manifests`, `migration`, `redact`, `table`, `undo`, `virtual_ip`
+//! 1. `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `undo`, `virtual_ip`
 //! 2. `health`, `status`
 //! 3. `upgrade`
 
@@ -28,6 +28,7 @@ pub mod kubeconfig;
 pub mod manifests;
 pub mod migration;
 pub mod redact;
+pub mod rehearsal;
 pub mod status;
 pub mod table;
 pub mod undo;

@@ -1,5 +1,6 @@
 //! `quorate snapshot`: the store in a file, and a store made of one.
 
+mod clusters;
 mod from_backups;
 mod list;
 mod source;
@@ -14,6 +15,7 @@ use quorate_apiserver::backup::SNAPSHOT_PATH;
 use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
 use quorate_env::Env;
 use quorate_operations::migration::{etcd_snapshot, export, import};
+use quorate_operations::rehearsal::{self, Rehearsal};
 use quorate_raft_store::backup::{self, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -48,7 +50,7 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
             })?;
         }
         Snapshot::List(flags) => command::print(&list::run(flags)?)?,
-        Snapshot::Restore(flags) => command::print(&restore(flags)?)?,
+        Snapshot::Restore(flags) => command::print(&(restore(flags)? + &rehearsal_hint(flags)))?,
         Snapshot::Export(flags) => {
             // The keyring of an export keeps its files here.
             let scratch = flags.file.with_added_extension(format!("keys-{}", std::process::id()));
@@ -163,7 +165,15 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
     }
     let (name, members) = flags.members()?;
     let data_dir = default_paths::data_dir(Some(&flags.data_dir))?;
+    let rehearsal = flags.rehearsal()?;
+    Rehearsal::check_directory(&data_dir, flags.rehearsal)?;
+    if flags.rehearsal && !is_backups && etcd_snapshot::is_one(&flags.file) {
+        bail!("--rehearsal: {} is a snapshot of etcd; only Quorate's own can be rehearsed", flags.file.display());
+    }
     default_paths::create_private_dir(&data_dir)?;
+    if let Some(rehearsal) = rehearsal {
+        rehearsal.create_pki(&data_dir.join("pki"), &Env::real())?;
+    }
     let wanted = backup::Restore {
         snapshot: flags.file.clone(),
         data_dir: data_dir.join("store"),
@@ -194,6 +204,17 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         Ok(backup::restore_sealed(&wanted, find, sealing, &Env::real().random)?)
     })?;
     Ok(restored(&data_dir, &name, &made) + pki_hint(&data_dir))
+}
+
+fn rehearsal_hint(flags: &Restore) -> String {
+    if !flags.rehearsal {
+        return String::new();
+    }
+    format!(
+        "this is a rehearsal with new CAs: it needs a kubeconfig and nodes of its own\n\
+         pods start only in namespaces with the label {}=run; they have production's Secrets and external volumes\n",
+        rehearsal::LABEL
+    )
 }
 
 fn import_options(flags: &Restore) -> import::Options {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
+use quorate_operations::rehearsal::Rehearsal;
 use quorate_raft_store::Revision;
 use quorate_raft_store::backup::{Archive, BUMP_REVISION, Replay, Schedule, Until};
 use quorate_raft_store_server::Url;
@@ -26,6 +27,9 @@ pub(crate) struct Backup {
     pub continuous: Continuous,
     #[command(flatten)]
     pub directories: Directories,
+    /// Read from the PKI directory.
+    #[arg(skip)]
+    pub rehearsal: Option<Rehearsal>,
 }
 
 /// Backups that the store itself writes into the operator's directories; the member that leads does it for all.
@@ -210,9 +214,15 @@ pub(crate) struct Restore {
     /// The keys that decrypt backups in a bucket.
     #[arg(long, value_name = "FILE")]
     pub recovery_key_file: Option<PathBuf>,
-    /// With backups of several clusters: the beginning of the wanted one's id [default: the one that wrote last].
+    /// With backups of several clusters: the beginning of the wanted one's id [default: the one that wrote last, if it was restored from the others].
     #[arg(long, value_name = "ID")]
     pub cluster: Option<String>,
+    /// Make a copy that can run beside the original: it has new CAs, takes no address, and only reads the bucket.
+    #[arg(long, conflicts_with_all = ["target", "initial_cluster"])]
+    pub rehearsal: bool,
+    /// The namespaces in which the rehearsal starts pods [default: none].
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "rehearsal")]
+    pub rehearsal_namespaces: Vec<String>,
     #[command(flatten)]
     pub s3: S3,
     #[command(flatten)]
@@ -253,6 +263,17 @@ impl Restore {
             members.insert(name.clone(), String::new());
         }
         Ok((name, members))
+    }
+
+    pub(crate) fn rehearsal(&self) -> anyhow::Result<Option<Rehearsal>> {
+        if self.rehearsal && self.initial_members.len() > 1 {
+            bail!("--rehearsal: restore one member, since it gets new CAs; `quorate member join` adds others");
+        }
+        for name in &self.rehearsal_namespaces {
+            flags::refuse("--rehearsal-namespaces", name, &quorate_api::validate::dns1123_label(name))?;
+        }
+
+        Ok(self.rehearsal.then(|| Rehearsal { namespaces: self.rehearsal_namespaces.iter().cloned().collect() }))
     }
 
     pub(crate) fn until(&self) -> Until {

@@ -2,19 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::ObjectReference;
+use prometheus::PullingGauge;
 use quorate_apiserver::Identity;
 use quorate_apiserver::backup::history::{DELETION_MARKER, Question, Source};
 use quorate_apiserver::server::Server;
-use quorate_backup::{Backups, Config, Notice, Offsite, Query, Setup, When};
-use quorate_env::{Env, Scope};
+use quorate_backup::{Backups, Config, Freshness, Notice, Offsite, OffsiteConfig, Query, Setup, When};
+use quorate_env::Scope;
 use quorate_reflector::client::Client;
 use quorate_reflector::events::{Event, Recorder, Severity};
 
-use crate::flags::backup::continuous::{Continuous, Given};
+use crate::flags::backup::continuous::Given;
+use crate::flags::commands::ApiFlags;
 use crate::flags::tilde;
 
 /// Flags that describe one machine or one start, and so do not carry over to a restored cluster.
@@ -45,13 +48,52 @@ pub(crate) const KEY_FILES: [&str; 4] =
 /// Files that are not configuration.
 const NOT_COPIED: [&str; 2] = ["audit-log-path", "image-archives"];
 const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Members in successive steps of a rotation have one of these keys in common.
+const WRAPPING_FILES: [&str; 2] = ["peer-ca.key", "peer-ca.next.key"];
+
+/// Whether a flag concerns only the bucket, so that one member's value serves the whole cluster.
+pub(crate) fn is_of_bucket(flag: &str) -> bool {
+    ["backup-keep-", "backup-upload-", "backup-url", "recovery-key-", "s3-"].iter().any(|start| flag.starts_with(start))
+}
 
 /// Checks the flags and reads the files that backups hold; sends and writes nothing.
-pub(crate) fn config(flags: &Continuous, data_dir: &Path, pki_dir: &Path, env: &Env) -> anyhow::Result<Config> {
-    let upload = flags.upload(env)?;
-    let setup = upload.as_ref().map(|_| setup(&flags.given, pki_dir)).transpose()?.unwrap_or_default();
-    let (disk_percent, interval, keep) = (flags.backup_disk_percent, flags.backup_interval, flags.backup_keep.into());
-    Ok(Config::new(data_dir.to_owned(), disk_percent, interval, keep, upload, setup))
+pub(crate) fn config(api: &ApiFlags, data_dir: &Path, pki_dir: &Path) -> anyhow::Result<Config> {
+    let flags = &api.backup.continuous;
+    let setup = match setup(&flags.given, pki_dir) {
+        // Without the PKI this member cannot use another one's bucket, and reports that if there is one.
+        Err(_unreadable) if flags.backup_url.is_none() => Setup::default(),
+        setup => setup?,
+    };
+
+    let mut shared = setup.flags.clone();
+    shared.retain(|name, _| is_of_bucket(name) || ["backup-interval", "backup-keep"].contains(&name.as_str()));
+    let own = flags.own_bucket(shared)?;
+
+    let mut config = Config::new(
+        data_dir.to_owned(),
+        flags.backup_disk_percent,
+        flags.backup_interval,
+        flags.backup_keep.into(),
+        None,
+        setup,
+    );
+    config.offsite = Some(OffsiteConfig {
+        own,
+        wrapping_files: WRAPPING_FILES.into(),
+        is_rehearsal: api.backup.rehearsal.is_some(),
+    });
+    Ok(config)
+}
+
+fn register_metrics(offsite: &Offsite, registry: &prometheus::Registry) -> prometheus::Result<()> {
+    let gauge = |name: &str, help: &str, value: fn(Freshness) -> Duration| {
+        let offsite = offsite.clone();
+        let read = Box::new(move || value(offsite.freshness()).as_secs_f64());
+        registry.register(Box::new(PullingGauge::new(name, help, read)?))
+    };
+
+    gauge("quorate_backup_upload_age_seconds", "The time since an upload was last verified.", |now| now.age)?;
+    gauge("quorate_backup_upload_max_age_seconds", "The age at which an upload is overdue.", |now| now.max_age)
 }
 
 fn setup((command, given): &(String, Vec<Given>), pki_dir: &Path) -> anyhow::Result<Setup> {
@@ -116,6 +158,9 @@ pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
     };
     let backups = Backups::start(config, store, env, notify, &scope);
     let offsite = backups.offsite();
+    if let Err(error) = register_metrics(&offsite, &server.settings().metrics) {
+        tracing::warn!(%error, "the age of uploads is missing from the metrics");
+    }
     server.serve_history(Source::new(move |Question { patterns, time, with_changes, summary_except, .. }| {
         let when = if with_changes { When::Since(time.as_millisecond()) } else { When::At(time.as_millisecond()) };
         let query = Query::new(patterns, when);

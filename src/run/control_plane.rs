@@ -31,7 +31,7 @@ use crate::process::{open_files, shutdown, version};
 use crate::run::backups;
 use crate::run::etcd_api::EtcdApi;
 use crate::run::leader_parts::{self, LeaderParts};
-use crate::run::{health, hub_role};
+use crate::run::{health, hub_role, rehearsal};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -184,6 +184,7 @@ impl ControlPlane {
         metrics: &prometheus::Registry,
         env: &Env,
     ) -> anyhow::Result<Self> {
+        let flags = &rehearsal::adapt(flags, &membership.data_dir, &pki_dir(flags, &membership))?;
         let cluster = settings(flags, membership.advertise)?;
         anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");
         let plugins = flags.admission.plugins(flags.hub)?;
@@ -194,7 +195,7 @@ impl ControlPlane {
         let virtual_ip = flags.virtual_ip.map(VirtualIp::open).transpose()?;
         let (listeners, for_etcd) = (bind(&membership.listen, virtual_ip.as_ref()).await?, flags.etcd.bind().await?);
         let pki = Arc::new(open_pki(flags, &membership, env)?);
-        let backups = backups::config(&flags.backup.continuous, &membership.data_dir, pki.dir(), env)?;
+        let backups = backups::config(flags, &membership.data_dir, pki.dir())?;
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
         let keyring = Keyring::open(flags.at_rest.settings(), &membership.data_dir, env).await?;
         let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
@@ -216,6 +217,9 @@ impl ControlPlane {
         config.max_connections = open_files::connections(listeners.len())?;
         let server = Server::start(config, store.clone(), env.clone(), api.clone())?;
         keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
+        if let Some(rehearsal) = flags.backup.rehearsal.clone() {
+            rehearsal.start(&server, &api);
+        }
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
         backups::start(backups, &server, &api);

@@ -60,7 +60,7 @@ fn member_setup(flags: &ApiFlags, pki: &Pki) -> impl Fn() -> Result<Value, Strin
     let given = flags.backup.continuous.given.1.iter().map(|flag| (flag.name.clone(), flag.value.clone()));
     let (shared, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =
         given.partition(|(name, _)| SHARED_FLAGS.contains(&name.as_str()));
-    others.retain(|name, _| !backups::OF_THE_MEMBER.contains(&name.as_str()));
+    others.retain(|name, _| !backups::OF_THE_MEMBER.contains(&name.as_str()) && !backups::is_of_bucket(name));
     let directory = pki.dir().to_owned();
     move || {
         let pki = backups::read_pki(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;

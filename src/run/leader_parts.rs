@@ -73,6 +73,7 @@ struct Parts {
     /// Present on a hub.
     hub: Option<HubRoutes>,
     hub_metrics: HubMetrics,
+    is_rehearsal: bool,
     without_local_storage: bool,
     load_balancer_nodes: bool,
     zone_failover: bool,
@@ -102,6 +103,7 @@ pub(crate) fn start(
         latencies: Latencies::register(metrics)?,
         clients: ClientMetrics::register(metrics, env.clock.clone())?,
         hub_metrics: HubMetrics::register(metrics)?,
+        is_rehearsal: flags.backup.rehearsal.is_some(),
         cluster_ca_pem: pki.cluster().pem().to_owned(),
         hub: flags.hub.then(|| HubRoutes::mount(server, pki)).transpose()?,
         without_local_storage: !with(Part::LocalStorage),
@@ -255,7 +257,10 @@ impl Parts {
             legacy::cleaner::start(&self.server, fence, &part);
             scope.spawn_lasting("controllers", quorate_controllers::run_controllers(settings, self.env.clone(), part));
         }
-        self.start_federation(fence, autoscaled, scope);
+        // A rehearsal has production's credentials for the member clusters.
+        if !self.is_rehearsal {
+            self.start_federation(fence, autoscaled, scope);
+        }
     }
 
     /// Quota pools are also enforced for an outside scheduler, so they do not depend on ours.

@@ -3,15 +3,19 @@
 import http.client
 import http.server
 import json
+import re
 import ssl
 import subprocess
 import threading
 import time
 from collections.abc import Callable
+from email.message import Message
 from pathlib import Path
 
 KEY, SECRET = "testkey", "testsecret"
 S3_PORT, FILER_PORT, PROXY_PORT, TLS_PORT = 8333, 8888, 9000, 9443
+# The server also answers at BUCKET.DOMAIN.
+DOMAIN = "s3.test"
 # Returns None to pass a request on, "hang", "cut", or a status and an S3 error code.
 Fault = Callable[[str, str], None | str | tuple[int, str]]
 
@@ -38,7 +42,7 @@ def start_server(weed: str) -> subprocess.Popen[bytes]:
     identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Read", "Write", "List"]}
     Path("s3.json").write_text(json.dumps({"identities": [identity]}))
     flags = ["-dir=/tmp", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=512"]
-    flags += ["-volume.max=200", "-filer", "-s3", "-s3.config=/proc/self/cwd/s3.json"]
+    flags += ["-volume.max=200", "-filer", "-s3", f"-s3.domainName={DOMAIN}", "-s3.config=/proc/self/cwd/s3.json"]
     # It puts sockets into /tmp, so it gets one of its own.
     apart = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /tmp && exec "$@"', "sh"]
     with open("weed.log", "w") as log:
@@ -47,7 +51,7 @@ def start_server(weed: str) -> subprocess.Popen[bytes]:
 
 class Proxy:
     def __init__(self) -> None:
-        self.fault: Fault = lambda _method, _path: None
+        self.heal()
         self.requests: list[tuple[str, str]] = []
         subject = ["-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key"]
@@ -62,7 +66,10 @@ class Proxy:
             threading.Thread(target=server.serve_forever, daemon=True).start()
 
     def heal(self) -> None:
-        self.fault = lambda _method, _path: None
+        self.fault: Fault = lambda _method, _path: None
+        # Refuses an upload by its headers, with a status, an error code and a message.
+        self.policy: Callable[[Message], tuple[int, str, str] | None] = lambda _headers: None
+        self.reverses_listings = False
 
 
 class Server(http.server.ThreadingHTTPServer):
@@ -86,14 +93,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
         proxy.requests.append((self.command, self.path))
         while (fault := proxy.fault(self.command, self.path)) == "hang":
             time.sleep(0.1)
-        if isinstance(fault, tuple):
-            status, headers, answer = fault[0], [], f"<Error><Code>{fault[1]}</Code></Error>".encode()
+        refusal = (*fault, "") if isinstance(fault, tuple) else proxy.policy(self.headers) if self.command == "PUT" else None
+        if refusal:
+            status, code, message = refusal
+            headers = [("x-amz-bucket-region", "eu-north-1")] if status == 301 else []
+            answer = f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode()
         else:
             connection = http.client.HTTPConnection("127.0.0.1", S3_PORT, timeout=60)
             connection.request(self.command, self.path, body, dict(self.headers))
             response = connection.getresponse()
             status, headers, answer = response.status, response.getheaders(), response.read()
             connection.close()
+        if proxy.reverses_listings and "list-type" in self.path:
+            entries = re.findall(rb"<Contents>.*?</Contents>", answer)
+            answer = answer.replace(b"".join(entries), b"".join(reversed(entries)))
         self.send_response_only(status)
         for name, value in headers:
             if name.lower() not in ("content-length", "transfer-encoding", "connection"):

@@ -7,7 +7,10 @@ import itertools
 import json
 import os
 import re
+import select
 import shutil
+import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -20,13 +23,14 @@ from typing import Any
 
 import bucket
 from harness.api import client_tls, send
-from harness.commands import attempt, run
+from harness.commands import attempt, run, spawn
 from harness.namespaces import loopback_up
 from harness.waiting import Waiter
 
 QUORATE, WEED, *CHOSEN = sys.argv[1:]
 DEADLINE = 180
 MAPS, SECRETS = "/api/v1/namespaces/default/configmaps", "/api/v1/namespaces/default/secrets"
+NODES, NAMESPACES = "/api/v1/nodes", "/api/v1/namespaces"
 MARK = "q7Zk3xPv9WbY"
 ENDPOINT = f"--s3-endpoint=http://127.0.0.1:{bucket.PROXY_PORT}"
 S3 = [ENDPOINT, "--s3-credentials-file=credentials"]
@@ -34,6 +38,7 @@ KEY = "--recovery-key-file=key"
 # The acknowledged writes of so many seconds may be lost.
 LOSS_LIMIT = 2
 members: list["Member"] = []
+nodes: list[subprocess.Popen[bytes]] = []
 
 said = partial(run, QUORATE)
 until = Waiter(DEADLINE, tolerate=(OSError, http.client.HTTPException))
@@ -65,18 +70,19 @@ def now() -> str:
 
 
 class Member:
-    """Its clients use the kubeconfig `kc` that the case's first member wrote."""
+    """By default its clients use the kubeconfig that the case's first member wrote."""
 
-    def __init__(self, port: int, *words: str) -> None:
+    def __init__(self, port: int, *words: str, kubeconfig: str = "kc", binary: str = QUORATE) -> None:
+        self.kubeconfig = kubeconfig
         self.port, self.local = port, threading.local()
         with open("log", "a") as log:
-            self.process = subprocess.Popen([QUORATE, *words, f"--listen=127.0.0.1:{port}"], stderr=log)
+            self.process = subprocess.Popen([binary, *words, f"--listen=127.0.0.1:{port}"], stderr=log)
         members.append(self)
 
     def call(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
         try:
             if not hasattr(self.local, "connection"):
-                tls = client_tls(Path("kc").read_text(), strict=False)
+                tls = client_tls(Path(self.kubeconfig).read_text(), strict=False)
                 self.local.connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=tls, timeout=30)
             response = send(self.local.connection, method, path, body, check=False)
             text = response.read().decode()
@@ -100,6 +106,16 @@ class Member:
     def create(self, name: str, data: str = "") -> None:
         status, answer = self.call("POST", MAPS, {"metadata": {"name": name}, "data": {"k": data}})
         assert status == 201, answer
+
+    def post(self, path: str, name: str, **fields: Any) -> None:
+        status, answer = self.call("POST", path, {"metadata": {"name": name}} | fields)
+        assert status == 201, answer
+
+    def items(self, path: str) -> dict[str, Any]:
+        return {item["metadata"]["name"]: item for item in self.call("GET", path)[1]["items"]}
+
+    def warnings(self) -> str:
+        return "\n".join(self.call("GET", "/quorate/v1/status")[1]["warnings"])
 
     def names(self) -> set[str]:
         return {item["metadata"]["name"] for item in self.call("GET", MAPS)[1]["items"]} - {"kube-root-ca.crt"}
@@ -129,9 +145,9 @@ def up(url: str, *flags: str, directory: str = "data", port: int = 6443, s3: lis
 
 def restored_names(url: str, *flags: str) -> set[str]:
     directory = tempfile.mkdtemp(dir=".")
-    said("snapshot", "restore", url, "--name=a", f"--data-dir={directory}", KEY, *S3, *flags)
-    # A rehearsal uploads elsewhere.
-    member = Member(6500, "up", f"--config={directory}/restored.yaml", f"--backup-url=s3://test/{Path(directory).name}").ready()
+    said("snapshot", "restore", url, "--rehearsal", "--name=a", f"--data-dir={directory}", KEY, *S3, *flags)
+    command = "up" if "runtime:" in Path(directory, "restored.yaml").read_text() else "server"
+    member = Member(6500, command, f"--config={directory}/restored.yaml", kubeconfig=f"{directory}/kubeconfig").ready()
     names = member.names()
     member.kill()
     return names
@@ -185,9 +201,9 @@ def disaster() -> None:
     for path in ("old0", "old1", "old2", "pki"):
         shutil.rmtree(path)
     os.remove("tokens.csv")
-    stored = bucket.objects("test/disaster")
-    assert sum(name.endswith(".manifest") for name in stored) == 1, "a change of the leader needs no snapshot"
-    assert not any(word in bucket.filer("GET", name)[1] for name in stored for word in (MARK.encode(), b"PRIVATE KEY", b"t0ken"))
+    names = bucket.objects("test/disaster")
+    assert sum(name.endswith(".manifest") for name in names) == 1, "a change of the leader needs no snapshot"
+    assert not any(word in bucket.filer("GET", name)[1] for name in names for word in (MARK.encode(), b"PRIVATE KEY", b"t0ken"))
 
     began, new = time.monotonic(), []
     for number in range(3):
@@ -258,7 +274,8 @@ def bad_input() -> None:
     url, tls = "s3://test/input", [f"--s3-endpoint=https://127.0.0.1:{bucket.TLS_PORT}", S3[1], "--s3-ca-file=s3.crt"]
     start = ["up", "--runtime=none", "--data-dir=none", "--listen=127.0.0.1:6443", f"--backup-url={url}"]
     refused("--recovery-key-file", *start, *S3)
-    refused("the bucket needs credentials", *start, KEY, ENDPOINT)
+    refused("not an IP address", *start, KEY, *S3, "--s3-addressing=virtual")
+    refused("the bucket needs credentials", "snapshot", "list", url, ENDPOINT)
     assert not proxy.requests and not Path("none/store").exists()
     early, member = now(), up(url, s3=tls)
     member.save("first")
@@ -352,6 +369,318 @@ def small_disk() -> None:
     subprocess.run(["umount", "--lazy", "disk"], check=True)
 
 
+def stored(url: str, ending: str) -> list[str]:
+    return [name for name in bucket.objects(url.removeprefix("s3://")) if name.endswith(ending)]
+
+
+def listed(url: str) -> list[dict[str, Any]]:
+    return list(json.loads(said("snapshot", "list", url, *S3, "-o", "json")))
+
+
+def joined_leader() -> None:
+    """Members without flags upload, follow new credentials and keys, and stop when the flags are removed."""
+    url = "s3://test/joined"
+    own = ["server", "--name=m0", "--data-dir=m0", "--listen-peer=127.0.0.1:2380", "--initial-members=m0=127.0.0.1:2380", "--kubeconfig=kc"]
+    uploads = [f"--backup-url={url}", KEY, *S3, "--backup-keep-weekly=9"]
+    first = Member(6443, *own, *uploads).ready()
+    first.save("early")
+    for number in (1, 2):
+        token = said("member", "token", "--kubeconfig=kc").strip()
+        place = [f"--name=m{number}", f"--data-dir=m{number}", f"--peer=127.0.0.1:{2380 + number}"]
+        said("member", "join", "--server=127.0.0.1:6443", f"--token={token}", *place)
+        joined = Member(6443 + number, "server", f"--config=m{number}/server.yaml").ready()
+        until("its vote", lambda: all(member["role"] == "voter" for member in first.call("GET", "/quorate/v1/status")[1]["members"]))
+
+    first.kill()
+    refused("no quorum", "status", "--can-lose=m1", "--kubeconfig", kubeconfig_of(joined))
+    until("another leader uploads", lambda: joined.report().get("member", "m0") != "m0")
+    joined.ready().save("late")
+
+    first = Member(6443, *own, *uploads).ready()
+    credentials("wrong")
+    joined.await_problem("refuses the credentials")
+    credentials()
+    joined.save("accepted")
+
+    snapshots = len(stored(url, ".manifest"))
+    successor = new_key()
+    private("key", successor + Path("key").read_text())
+    until("a snapshot under the new key", lambda: len(stored(url, ".manifest")) > snapshots)
+    private("key", successor)
+    joined.save("rotated")
+    assert restored_names(url) == {"early", "late", "accepted", "rotated"}
+    assert 'backup-keep-weekly: "9"' in next(Path().glob("*/restored.yaml")).read_text()
+
+    said("snapshot", "save", "saved", "--kubeconfig=kc")
+    assert bucket.SECRET.encode() not in Path("saved").read_bytes()
+    said("snapshot", "restore", "saved", "--name=c", "--data-dir=copy")
+    Member(6500, "server", "--name=c", "--data-dir=copy", "--pki-dir=m0/pki").ready().await_problem("has no bucket")
+
+    first.kill()
+    Member(6443, *own).ready()
+    until("the end of the uploads", lambda: not joined.report())
+
+
+def kubeconfig_of(member: Member) -> str:
+    Path("other.kc").write_text(Path("kc").read_text().replace(":6443", f":{member.port}"))
+    return "other.kc"
+
+
+def bad_files() -> None:
+    """A member serves whatever has happened to the bucket's files, and an outage's age survives a restart."""
+    url = "s3://test/files"
+    os.rename("key", "away")
+    os.chmod("credentials", 0o644)
+    member = up(url, "--backup-interval=2s")
+    member.await_problem("--recovery-key-file")
+    os.rename("away", "key")
+    member.await_problem("chmod 600")
+    credentials()
+    member.await_health()
+
+    member.kill()
+    os.remove("credentials")
+    member = up(url, "--backup-interval=2s")
+    member.await_problem("last usable settings")
+    member.save("meanwhile")
+    credentials()
+
+    proxy.fault = lambda _method, _path: (403, "AccessDenied")
+    member.await_problem("no upload has been verified since")
+    since = member.report()["problem"].split(";")[0]
+    member.kill()
+    member = up(url, "--backup-interval=2s")
+    member.await_problem(since)
+    age, limit = re.findall(r"^quorate_backup_upload_\w+ (\S+)", member.call("GET", "/metrics")[1], re.MULTILINE)
+    assert float(age) > float(limit) > 0
+
+    proxy.heal()
+    member.await_health()
+
+
+def providers() -> None:
+    """Host-style addressing, Object Lock, a server without checksums, a policy, another region, and a replica."""
+    url = "s3://test/providers"
+    Path("hosts").write_text(f"127.0.0.1 localhost test.{bucket.DOMAIN}\n")
+    run("mount", "--bind", "hosts", "/etc/hosts")
+    by_host = [f"--s3-endpoint=http://{bucket.DOMAIN}:{bucket.PROXY_PORT}", "--s3-addressing=virtual", S3[1]]
+    proxy.policy = lambda headers: (501, "NotImplemented", "") if "x-amz-checksum-sha256" in headers else None
+    member = up(url, "--backup-upload-interval=2s", s3=by_host)
+    member.save("plain")
+    assert not any(path.startswith("/test") for _method, path in proxy.requests)
+
+    proxy.policy = lambda headers: None if "x-amz-checksum-sha256" in headers else (400, "InvalidRequest", "Content-MD5 is required")
+    member.save("locked")
+    member.kill()
+
+    sse = "x-amz-server-side-encryption"
+    proxy.policy = lambda headers: (403, "AccessDenied", f"got {headers[sse]} {headers[f'{sse}-aws-kms-key-id']}")
+    member = up(url, "--s3-sse=aws:kms", "--s3-sse-kms-key-id=k1")
+    member.await_problem("(AccessDenied: got aws:kms k1)")
+    member.kill()
+
+    restore = ["snapshot", "restore", "--name=a", "--data-dir=new", KEY, *S3]
+    proxy.fault = lambda _method, _path: (301, "PermanentRedirect")
+    refused("pass --s3-region eu-north-1", *restore, url)
+    proxy.fault = lambda _method, path: (403, "InvalidObjectState") if ".snapshot" in path else None
+    refused("archive storage class", *restore, url)
+    proxy.heal()
+
+    for name in stored(url, ""):
+        bucket.filer("PUT", name.replace("providers", "replica"), bucket.filer("GET", name)[1])
+    said(*restore, "s3://test/replica")
+    assert bucket.DOMAIN not in Path("new/restored.yaml").read_text()
+    member = Member(6443, "up", "--config=new/restored.yaml").ready()
+    member.save("moved")
+    assert member.report()["destination"] == "s3://test/replica" and member.names() == {"plain", "locked", "moved"}
+    run("umount", "/etc/hosts")
+
+
+def retention() -> None:
+    """Unscheduled snapshots displace none, a vanished log is reported, and pruning needs no sorted listing."""
+    url = "s3://test/retention"
+    proxy.reverses_listings = True
+    for number in range(3):
+        member = up(url, "--backup-keep=2", f"--tls-san=m{number}.test")
+        member.save(f"c{number}")
+        until("a snapshot with the new flags", partial(lambda count: len(listed(url)) > count, number))
+        member.kill()
+    early = stored(url, ".log")
+    after_first = int(Path(stored(url, ".manifest")[0]).name[:20])
+    bucket.filer("DELETE", next(name for name in early if int(Path(name).name[:20]) > after_first))
+
+    member = up(url, "--backup-keep=2")
+    member.await_problem("has vanished")
+    assert len(listed(url)) == 4 and listed(url)[0]["logUntil"] is None
+    member.kill()
+
+    member = up(url, "--backup-keep=2", "--backup-interval=2s")
+    until("the expired log is removed", lambda: not set(early) & set(stored(url, ".log")))
+    member.await_health()
+
+
+def choice() -> None:
+    """A reinstalled machine's new cluster does not hide the real one, and a restore names CAs that have been replaced."""
+    url = "s3://test/choice"
+    member = up(url)
+    member.save("precious")
+    before_rotation = now()
+    member.save("later")
+    member.kill()
+    shutil.rmtree("data/pki")
+    os.remove("kc")
+    member = up(url, "--replace-pki")
+    until("a snapshot with the new CAs", lambda: len(listed(url)) == 2)
+    member.kill()
+    real = listed(url)[0]["clusterID"][:12]
+
+    os.rename("kc", "real.kc")
+    member = up(url, directory="reinstalled")
+    member.save("nothing")
+    member.kill()
+    restore = ["snapshot", "restore", url, "--name=a", "--data-dir=new", KEY, *S3]
+    table = re.findall(r"^(\w{12}) .* ago +\d+ +\d+$", refused("choose one with --cluster", *restore), re.MULTILINE)
+    assert len(table) == 2 and real in table
+    assert restored_names(url, f"--cluster={real}") == {"precious", "later"}
+
+    assert "the CAs were changed" in said(*restore, f"--to-time={before_rotation}")
+    shutil.rmtree("new/pki")
+    os.rename("new/pki.latest", "new/pki")
+    assert Member(6443, "up", "--config=new/restored.yaml", "--replace-pki", kubeconfig="real.kc").ready().names() == {"precious"}
+
+
+def node_words(name: str, member: Member) -> list[str]:
+    return ["node", f"--name={name}", f"--data-dir={name}", "--runtime=simulated", f"--join=127.0.0.1:{member.port}", "--balancer-listen=127.0.0.1:0"]
+
+
+def join_node(name: str, member: Member) -> subprocess.Popen[bytes]:
+    token = said("token", "create", f"--kubeconfig={member.kubeconfig}").strip()
+    nodes.append(spawn("log", QUORATE, *node_words(name, member), f"--token={token}", append=True))
+    ready_node(name, member)
+    return nodes[-1]
+
+
+def ready_node(name: str, member: Member) -> Any:
+    def conditions() -> list[tuple[str, str]]:
+        status = member.items(NODES).get(name, {}).get("status", {})
+        return [(condition["type"], condition["status"]) for condition in status.get("conditions", [])]
+
+    until(f"node {name} is ready", lambda: ("Ready", "True") in conditions())
+    return member.items(NODES)[name]
+
+
+def rehearsal() -> None:
+    """Beside production, a rehearsal takes no address, writes no object, accepts no old node, and runs only chosen pods."""
+    url = "s3://test/rehearsal"
+    run("sh", "-ec", "ip link add lan type veth peer name far; ip address add 192.0.2.1/24 dev lan; ip link set lan up; ip link set far up")
+    flags = ["--name=a", "--runtime=simulated", "--data-dir=data", "--kubeconfig=kc", "--virtual-ip=192.0.2.100"]
+    production = Member(6443, "up", *flags, f"--backup-url={url}", KEY, *S3).ready()
+    pod = {"containers": [{"name": "c", "image": "web"}]}
+    spec = {"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": pod}}
+    for name, labels in (("shop", {}), ("mailer", {"quorate.io/rehearsal": "run"})):
+        production.post(NAMESPACES, name, metadata={"name": name, "labels": labels})
+        production.post(f"/apis/apps/v1/namespaces/{name}/deployments", "web", spec=spec)
+
+    def running(member: Member) -> set[str]:
+        return {pod["metadata"]["namespace"] for pod in member.items("/api/v1/pods").values() if pod["status"]["phase"] == "Running"}
+
+    until("production's pods", lambda: running(production) == {"shop", "mailer"})
+    worker = join_node("worker", production)
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["pods", "nodes"]}
+    hook = {"name": "a.b.test", "clientConfig": {"url": "https://127.0.0.1:9"}, "rules": [rule], "sideEffects": "None", "admissionReviewVersions": ["v1"]}
+    production.post("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", "outside", webhooks=[hook])
+    production.save("kept")
+
+    restore = ["snapshot", "restore", url, "--name=a", KEY, *S3]
+    refused("is another cluster's", *restore, "--rehearsal", "--data-dir=data")
+    assert "leaves out --virtual-ip" in said(*restore, "--rehearsal", "--rehearsal-namespaces=shop", "--data-dir=copy")
+    start = ["up", "--config=copy/restored.yaml", "--backup-interval=2s"]
+    refused("takes no address", *start, "--virtual-ip=192.0.2.100")
+    refused("CAs of its own", *start, "--pki-dir=data/pki")
+
+    copy = Member(6500, *start, kubeconfig="copy/kubeconfig").ready()
+    until("the chosen pods", lambda: running(copy) == {"shop"})
+    until("the refusal of the others", lambda: "is a rehearsal" in str(copy.items(f"{NAMESPACES}/mailer/events")))
+    assert not copy.items(f"{NAMESPACES}/mailer/pods") and copy.items(NODES).keys() == {"a"} and copy.names() == {"kept"}
+    copy.await_health("/")
+    assert "is a rehearsal" in copy.warnings() and len({name.split("/")[2] for name in stored(url, "")}) == 1
+
+    production.kill()
+    worker.kill()
+    worker.wait()
+    refused("cluster", *node_words("worker", copy))
+    refused("certificate", "status", "--kubeconfig", kubeconfig_of(copy))
+
+    join_node("own", copy)
+    uid = copy.items(NODES)["own"]["metadata"]["uid"]
+    copy.kill()
+    assert Member(6500, *start, kubeconfig="copy/kubeconfig").ready().items(NODES)["own"]["metadata"]["uid"] == uid
+    run("ip", "link", "delete", "lan")
+
+
+def rehearsed_hub() -> None:
+    """The rehearsal of a hub opens no connection to a member cluster."""
+    hub = Member(6443, "up", "--hub", "--name=a", "--data-dir=hub", "--kubeconfig=kc").ready()
+    cluster = Member(6450, "up", "--name=eu", "--runtime=none", "--data-dir=eu", "--kubeconfig=eu.kc", kubeconfig="eu.kc").ready()
+    said("federation", "join", "eu", "--member-kubeconfig=eu.kc", "--kubeconfig=kc")
+    said("snapshot", "save", "saved", "--kubeconfig=kc")
+    hub.kill()
+    cluster.kill()
+
+    with socket.create_server(("127.0.0.1", cluster.port)) as listener:
+        said("snapshot", "restore", "saved", "--rehearsal", "--name=a", "--data-dir=copy")
+        copy = Member(6500, "up", "--hub", "--name=a", "--data-dir=copy", "--backup-interval=20s", kubeconfig="copy/kubeconfig")
+        copy.ready().await_health("/")
+        assert not select.select([listener], [], [], 0)[0]
+
+        Member(6443, "up", "--hub", "--name=a", "--data-dir=hub")
+        until("the real hub connects", lambda: select.select([listener], [], [], 0)[0])
+
+
+def range_taken() -> None:
+    """A node that the restored cluster does not know gets a new pod range if its own is taken, and keeps its files."""
+    start = ["server", "--name=a", "--data-dir=data", "--kubeconfig=kc"]
+    member = Member(6443, *start).ready()
+    said("snapshot", "save", "saved", "--kubeconfig=kc")
+    late = join_node("late", member)
+    former = ready_node("late", member)["spec"]["podCIDR"]
+    volume = Path("late/node/volumes/pvc-1/rows")
+    volume.parent.mkdir(parents=True)
+    volume.write_text(MARK)
+
+    late.send_signal(signal.SIGSTOP)
+    member.kill()
+    shutil.rmtree("data/store")
+    said("snapshot", "restore", "saved", "--name=a", "--data-dir=data")
+    member = Member(6443, *start).ready()
+    join_node("new", member)
+    assert ready_node("new", member)["spec"]["podCIDR"] == former
+
+    late.send_signal(signal.SIGCONT)
+    assert ready_node("late", member)["spec"]["podCIDR"] != former
+    assert late.poll() is None and volume.read_text() == MARK
+
+
+def released() -> None:
+    """The backups of the binary in QUORATE_RELEASED restore, and go on after an upgrade."""
+    url = "s3://test/released"
+    flags = ["up", "--name=a", "--runtime=none", "--data-dir=data", "--kubeconfig=kc", f"--backup-url={url}", KEY, *S3]
+    member = Member(6443, *flags, binary=os.environ["QUORATE_RELEASED"]).ready()
+    member.save("old")
+    before = now()
+    member.save("last")
+    member.kill()
+    assert restored_names(url) == {"old", "last"}
+
+    member = Member(6443, *flags).ready()
+    member.save("new")
+    member.await_health()
+    assert len(listed(url)) == 1 and restored_names(url) == {"old", "last", "new"}
+
+    said("snapshot", "restore", "data", "--rehearsal", "--name=a", "--data-dir=local", f"--to-time={before}")
+    assert Member(6500, "up", "--name=a", "--runtime=none", "--data-dir=local", kubeconfig="local/kubeconfig").ready().names() == {"old"}
+
+
 def bench(*words: str) -> str:
     program = Path(QUORATE).with_name("quorate-bench")
     return run(program, *words, "--kubeconfig=kc")
@@ -412,8 +741,9 @@ def cost_figure() -> None:
 
 
 CASES = {case.__name__: case for case in (disaster, faults, bad_input, key_rotation, small_disk)}
+CASES |= {case.__name__: case for case in (joined_leader, bad_files, providers, retention, choice, rehearsal, rehearsed_hub, range_taken)}
 CHOSEN = CHOSEN or list(CASES)
-CASES |= {case.__name__: case for case in (restore_figure, undo_figure, cost_figure)}
+CASES |= {case.__name__: case for case in (released, restore_figure, undo_figure, cost_figure)}
 
 assert set(CHOSEN) <= CASES.keys(), f"the cases are {list(CASES)}"
 for variable in [name for name in os.environ if name.startswith("AWS_")]:
@@ -440,6 +770,8 @@ with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
             server.kill()
             raise
         finally:
+            while nodes:
+                nodes.pop().kill()
             while members:
                 members.pop().kill()
     server.kill()

@@ -93,6 +93,13 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A member cannot write or verify its backups; `quorate status` names it and the cause.
+  - alert: QuorateUploadOverdue
+    # Every member knows the age, whichever one leads. One that is cut off has an outdated value.
+    expr: min by (cluster) (quorate_backup_upload_age_seconds / (quorate_backup_upload_max_age_seconds > 0)) > 1
+    for: 10m
+    labels: {severity: critical}
+    annotations:
+      summary: No upload to the bucket was verified for two backup intervals; `quorate status` names the cause.
   - alert: QuorateSnapshotOverdue
     # A member reports only the snapshots that it took since its start. Before the first, the oldest start counts.
     expr: |

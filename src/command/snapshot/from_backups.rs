@@ -5,14 +5,16 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use quorate_apiserver::pki::write_private;
 use quorate_apiserver_encryption::{Keyring, Settings};
-use quorate_backup::{Keys, ScratchDir, Setup};
+use quorate_backup::{Keys, Listed, Prepared, ScratchDir, Setup};
 use quorate_env::Env;
+use quorate_operations::rehearsal;
 use quorate_raft_store::backup::{self, BackupError};
 
+use super::clusters;
 use super::source::Source;
 use crate::command;
 use crate::flags::backup::continuous::recovery_keys;
@@ -23,6 +25,10 @@ use crate::run::backups::KEY_FILES;
 const CONFIG: &str = "restored.yaml";
 /// Holds the files that flags name.
 const FILES: &str = "restored";
+/// Holds the cluster's last PKI, if that has other CAs than the restored one.
+const LATEST_PKI: &str = "pki.latest";
+/// A cluster that wrote so recently may still run.
+const RECENT: jiff::SignedDuration = jiff::SignedDuration::from_mins(2);
 
 pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) -> anyhow::Result<String> {
     ensure!(
@@ -36,9 +42,8 @@ pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) ->
     let source = Source::open(&flags.file, &flags.s3, &env)?;
     let keys = keys(flags, &source, &env)?;
     let scratch = ScratchDir::create(data_dir.join("restore.scratch"))?;
-    let prepare = source.repository.prepare(flags.until(), flags.cluster.as_deref(), &keys, scratch.path());
-    let prepared = command::block_on(prepare).with_context(|| flags.file.display().to_string())?;
-    let mut text = String::new();
+    let (prepared, mut text) = command::block_on(prepare(flags, &source, &keys, scratch.path(), data_dir, &env))
+        .with_context(|| flags.file.display().to_string())?;
     for warning in &prepared.warnings {
         writeln!(text, "warning: {warning}; an earlier one is used, with the log after it")?;
     }
@@ -58,6 +63,60 @@ pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) ->
         prepared.cluster, prepared.position.taken_at
     )?;
     Ok(text + &super::restored(data_dir, &wanted.name, &made) + &next)
+}
+
+/// Also returns what the user must know about the choice.
+async fn prepare(
+    flags: &Restore,
+    source: &Source,
+    keys: &Keys,
+    scratch: &Path,
+    data_dir: &Path,
+    env: &Env,
+) -> anyhow::Result<(Prepared, String)> {
+    let now = env.clock.wall();
+    let all = source.repository.list().await?;
+    let mut text = clusters::table(&source.repository, &all, now).await?;
+
+    let prepared = match source.repository.prepare(flags.until(), flags.cluster.as_deref(), keys, scratch).await {
+        Err(error) if !text.is_empty() => return Err(anyhow!("{error:#}\n{}", text.trim_end())),
+        prepared => prepared?,
+    };
+    if !text.is_empty() {
+        text.push_str("--cluster chooses among these\n");
+    }
+
+    let replaces_production = source.directory.is_none() && !flags.rehearsal;
+    let Some(Listed { latest, last_written, .. }) =
+        clusters::latest(&all, &prepared.cluster).filter(|_| replaces_production)
+    else {
+        return Ok((prepared, text));
+    };
+    if now.duration_since(*last_written) < RECENT {
+        writeln!(
+            text,
+            "warning: the cluster wrote a backup {}; if it still runs, do not start this copy, and restore with --rehearsal",
+            clusters::ago(*last_written, now)
+        )?;
+    }
+
+    match source.repository.setup(latest, keys).await {
+        Ok(last) if last.pki.get("ca.crt") == prepared.setup.pki.get("ca.crt") => {}
+        Ok(last) => {
+            let directory = data_dir.join(LATEST_PKI);
+            write_pki(&directory, &last.pki, env)?;
+            writeln!(
+                text,
+                "warning: the CAs were changed after the restored time, so nodes and kubeconfigs may not trust the restored \
+                 ones; to use the latest, put {} in the place of pki, and start once with --replace-pki",
+                directory.display()
+            )?;
+        }
+        Err(error) => {
+            writeln!(text, "warning: cannot tell whether the CAs were changed after the restored time: {error:#}")?
+        }
+    }
+    Ok((prepared, text))
 }
 
 fn keys(flags: &Restore, source: &Source, env: &Env) -> anyhow::Result<Keys> {
@@ -86,9 +145,13 @@ fn write_setup(
     data_dir: &Path,
     env: &Env,
 ) -> anyhow::Result<String> {
-    write_pki(&data_dir.join("pki"), &setup.pki, env)?;
-    let mut values = setup.flags.clone();
-    for (flag, content) in &setup.files {
+    if !flags.rehearsal {
+        write_pki(&data_dir.join("pki"), &setup.pki, env)?;
+    }
+    let is_inherited = |flag: &str| !flags.rehearsal || rehearsal::inherits(flag);
+    let (mut values, left_out): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        setup.flags.clone().into_iter().partition(|(flag, _)| is_inherited(flag));
+    for (flag, content) in setup.files.iter().filter(|(flag, _)| is_inherited(flag)) {
         let path = write_into(&data_dir.join(FILES), flag, content, env)?;
         values.insert(flag.clone(), path.display().to_string());
     }
@@ -101,8 +164,13 @@ fn write_setup(
     for (flag, path) in KEY_FILES.into_iter().zip(given).filter_map(|(flag, path)| Some((flag, path.as_ref()?))) {
         values.insert(flag.to_owned(), std::path::absolute(path)?.display().to_string());
     }
-    if flags.s3.s3_credentials_file.is_none() {
-        values.remove("s3-credentials-file");
+    use_source_bucket(&mut values, flags)?;
+    if let Some(path) = &flags.s3.s3_ca_file {
+        let copy = write_into(&data_dir.join(FILES), "s3-ca-file", &std::fs::read_to_string(path)?, env)?;
+        values.insert("s3-ca-file".to_owned(), copy.display().to_string());
+    }
+    if flags.rehearsal {
+        values.insert("kubeconfig".to_owned(), data_dir.join("kubeconfig").display().to_string());
     }
     values.insert("data-dir".to_owned(), data_dir.display().to_string());
     let command = place_member(&mut values, setup, wanted);
@@ -113,10 +181,30 @@ fn write_setup(
         path.display()
     );
     let is_missing = |(_, value): &(&String, &String)| value.starts_with('/') && !Path::new(value).exists();
-    for (flag, value) in values.iter().filter(is_missing).filter(|(flag, _)| *flag != "audit-log-path") {
+    for (flag, value) in
+        values.iter().filter(is_missing).filter(|(flag, _)| !["audit-log-path", "kubeconfig"].contains(&flag.as_str()))
+    {
         writeln!(next, "--{flag} names {value}, which is not in backups: put it there, or change the flag")?;
     }
+    if !left_out.is_empty() {
+        writeln!(next, "the rehearsal leaves out --{}", left_out.into_keys().collect::<Vec<_>>().join(", --"))?;
+    }
     Ok(next)
+}
+
+/// The backups may come from a replica of a bucket that is lost.
+fn use_source_bucket(values: &mut BTreeMap<String, String>, flags: &Restore) -> anyhow::Result<()> {
+    // A KMS key belongs to one region.
+    if values.get("s3-region") != flags.s3.s3_region.as_ref() {
+        values.remove("s3-sse-kms-key-id");
+    }
+
+    values.insert("backup-url".to_owned(), flags.file.display().to_string());
+    for (flag, value) in flags.s3.values()? {
+        values.remove(flag);
+        values.extend(value.map(|value| (flag.to_owned(), value)));
+    }
+    Ok(())
 }
 
 /// Sets the flags that depend on the machine, as far as the restore knows them. Returns the command.

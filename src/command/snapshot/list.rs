@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use jiff::Timestamp;
-use quorate_backup::Listed;
+use quorate_backup::{Listed, Repository};
 use quorate_env::Env;
 use quorate_raft_store::backup::{self, Summary};
 use serde::Serialize;
@@ -37,8 +37,7 @@ pub(super) fn run(flags: &List) -> anyhow::Result<String> {
     let is_found = flags.source.is_some() || path.exists();
     anyhow::ensure!(is_found, "there is no {}; name a member's data directory, or an s3:// URL", path.display());
     let source = Source::open(&path, &flags.s3, &Env::real())?;
-    let all = command::block_on(source.repository.list()).with_context(|| path.display().to_string())?;
-    let mut rows: Vec<Row> = all.iter().flat_map(rows_of).collect();
+    let mut rows = command::block_on(backups(&source.repository)).with_context(|| path.display().to_string())?;
     rows.extend(source.directory.as_deref().map(files).transpose()?.into_iter().flatten());
     if flags.output == Output::Json {
         return Ok(serde_json::to_string_pretty(&rows)? + "\n");
@@ -65,16 +64,23 @@ fn second(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-fn rows_of(series: &Listed) -> Vec<Row> {
-    let ends = series.backups().skip(1).map(|next| next.position.taken_at).chain([series.last_written]);
-    let row = |(backup, end): (&quorate_backup::Backup, Timestamp)| Row {
+async fn backups(repository: &Repository) -> anyhow::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for series in repository.list().await? {
+        rows.extend(rows_of(&series, repository.log_ends(&series).await?));
+    }
+    Ok(rows)
+}
+
+fn rows_of(series: &Listed, ends: Vec<Option<Timestamp>>) -> Vec<Row> {
+    let row = |(backup, end): (&quorate_backup::Backup, Option<Timestamp>)| Row {
         cluster: backup.cluster().to_owned(),
         // To the millisecond, so that --to-time with this value chooses this snapshot.
         time: backup.position.taken_at.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
         revision: backup.position.revision.0,
         bytes: backup.bytes,
         verified_at: backup.verified_at.map(second),
-        log_until: Some(second(end)),
+        log_until: end.map(second),
         file: None,
     };
     series.backups().zip(ends).map(row).collect()
