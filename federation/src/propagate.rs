@@ -104,6 +104,9 @@ struct Dirty {
     objects: BTreeSet<ObjectKey>,
     statuses: BTreeSet<ObjectKey>,
     reports: BTreeSet<Arc<str>>,
+    policy_statuses: BTreeSet<PolicyName>,
+    /// The clusters whose health, labels or taints have changed.
+    clusters: BTreeSet<String>,
 }
 
 impl Dirty {

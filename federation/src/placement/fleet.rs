@@ -80,14 +80,21 @@ impl Fleet {
         })
     }
 
-    /// Takes over a newer view, and says whether a stored decision could change. Free capacity moves none.
-    pub fn update(&mut self, next: Self) -> bool {
-        let same = |(old, new): (&Candidate, &Candidate)| {
+    /// The clusters of `next` that are new, or differ in a way that could change a decision.
+    pub(crate) fn changed<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = &'a String> {
+        let is_same = |old: &Candidate, new: &Candidate| {
             (old.capacity == 0) == (new.capacity == 0) && *old == Candidate { capacity: old.capacity, ..new.clone() }
         };
+        let changed =
+            next.clusters.values().filter(move |new| self.clusters.get(&new.name).is_none_or(|old| !is_same(old, new)));
+        changed.map(|cluster| &cluster.name)
+    }
+
+    /// Takes over a newer view, and says whether a stored decision could change. Free capacity moves none.
+    pub fn update(&mut self, next: Self) -> bool {
         let unchanged = self.braking == next.braking
             && self.clusters.len() == next.clusters.len()
-            && self.clusters.values().zip(next.clusters.values()).all(same);
+            && self.changed(&next).next().is_none();
         if unchanged {
             self.clusters = next.clusters;
         } else {

@@ -8,6 +8,7 @@ mod leftover;
 mod members;
 mod mistakes;
 mod moves;
+mod policies;
 mod quotas;
 mod releases;
 mod review;
@@ -29,8 +30,8 @@ use quorate_env::Scope;
 use quorate_env::clock::Instant;
 use serde_json::Value;
 
-use self::members::Peer;
-use super::deletion::Safeguards;
+use self::members::{Fleets, Peer};
+use self::policies::Policies;
 use super::kinds::{self, DEFINITIONS, ObjectKey};
 use super::outbox::{Outbox, Slot, Written};
 use super::report::Report;
@@ -39,18 +40,17 @@ use super::store::Store;
 use super::webhook::Skipped;
 use super::{Dirty, Hub, restore};
 use crate::autoscaled::Autoscaled;
-use crate::client::{Client, Error, Resource};
+use crate::client::{Client, Error};
 use crate::fetch::{self, Fetch};
 use crate::members::Registry;
 use crate::object::{self, Meta};
+use crate::placement::DECISIONS;
 use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decide::Note;
 use crate::placement::decision;
-use crate::placement::fleet::Fleet;
 use crate::placement::limits::Limits;
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
-use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, PLACEMENTS};
 use crate::watcher::{Cache, Source};
 
 /// How often timers are checked: failover, failback and moves.
@@ -97,62 +97,66 @@ struct Unit {
 /// By namespace.
 type Units = BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>;
 
-pub(super) struct Planner {
+/// What decisions are made from. Its methods only read: they have no outbox, and mark nothing as dirty.
+struct Inputs {
     hub: Arc<Hub>,
     members: Registry,
-    scope: Scope,
     store: Store,
-    definitions: Cache,
-    placements: Cache,
-    cluster_placements: Cache,
-    outbox: Outbox,
+    policies: Policies,
     peers: BTreeMap<String, Peer>,
-    fleet: Fleet,
-    /// The same clusters, but those without ready nodes are lost too.
-    serving_fleet: Fleet,
-    policies: BTreeMap<PolicyName, Arc<Policy>>,
-    safeguards: BTreeMap<PolicyName, Safeguards>,
-    behaviours: BTreeMap<PolicyName, Arc<Behaviour>>,
-    wide_mistakes: BTreeMap<PolicyName, mistakes::Wide>,
-    /// By the UID of the deleted template.
-    chores: BTreeMap<String, tombstones::Chore>,
-    /// Where an administrator confirms a restore.
-    confirmations: Cache,
-    anchors: Cache,
-    published_review: Option<Value>,
-    /// The last status written for each policy.
-    policy_statuses: BTreeMap<PolicyName, Value>,
+    fleets: Fleets,
     units: Units,
-    /// The names of the stored decisions that do not decode. Replacing one could move or delete its copies.
-    undecodable: BTreeSet<String>,
-    /// Watched only to notice that a user has deleted one of those.
-    decisions: Option<Cache>,
+    index: Index,
+}
+
+/// What the planning of one object has found out that concerns others.
+#[derive(Default)]
+struct Index {
     /// For an object that several policies claim at one priority: the winner, and the others.
     conflicts: BTreeMap<ObjectKey, (PolicyName, Vec<PolicyName>)>,
     /// For each definition, the clusters that were sent objects of its kind, and by which decision.
     needed: BTreeMap<Arc<str>, BTreeMap<String, Arc<str>>>,
     released: BTreeMap<ObjectKey, releases::Released>,
-    webhook_configurations: [Cache; 2],
     skipped_webhooks: Vec<Skipped>,
+}
+
+/// The hub's objects that are neither templates nor policies.
+struct Watches {
+    definitions: Cache,
+    webhook_configurations: [Cache; 2],
+    /// Where an administrator confirms a restore.
+    confirmations: Cache,
+    anchors: Cache,
+    /// Watched only to notice that a user has deleted one that does not decode.
+    decisions: Option<Cache>,
+}
+
+/// What the hub has stored or is about to, so that no write is repeated.
+#[derive(Default)]
+struct Persisted {
+    /// By the UID of the deleted template.
+    chores: BTreeMap<String, tombstones::Chore>,
+    review: Option<Value>,
+    policy_statuses: BTreeMap<PolicyName, Value>,
+    /// How many Secrets each revision has, by its id.
+    revisions: BTreeMap<String, usize>,
+    /// The names of the decisions that do not decode. Replacing one could move or delete its copies.
+    undecodable: BTreeSet<String>,
+}
+
+/// Keeps the [`Inputs`] current, and carries out what follows from them.
+pub(super) struct Planner {
+    inputs: Inputs,
+    watches: Watches,
+    persisted: Persisted,
+    /// Taken from the inbox, or added by the planner itself.
+    dirty: Dirty,
+    outbox: Outbox,
     /// Since when a workload has had unschedulable pods in a cluster, or since the last attempt to move them.
     starved: BTreeMap<(ObjectKey, String), Instant>,
     autoscaled: Autoscaled,
     fetch: Fetch,
-    /// How many Secrets each revision has, by its id.
-    stored_revisions: BTreeMap<String, usize>,
-    /// Taken from the inbox, or added by the planner itself.
-    dirty: Dirty,
-    dirty_policy_statuses: BTreeSet<PolicyName>,
-}
-
-fn watch_policies(hub: &Arc<Hub>, resource: Resource, scope: &Scope) -> Cache {
-    let (source, hub) = (Source::new(&hub.rest, resource), Arc::clone(hub));
-    Cache::start(scope, source, move |key| {
-        hub.mark(|dirty| match key.cloned() {
-            Some((namespace, name)) => drop(dirty.policies.insert(PolicyName { namespace, name })),
-            None => dirty.all_policies = true,
-        });
-    })
+    scope: Scope,
 }
 
 /// Reads the stored decisions, and names those that do not decode. They are not watched: the leader is their only writer.
@@ -185,60 +189,67 @@ async fn load_units(rest: &Client, members: &Registry) -> Result<(Units, BTreeSe
     Ok((units, undecodable))
 }
 
+impl Inputs {
+    /// The time by which moves are measured.
+    fn now(&self) -> Instant {
+        self.members.now()
+    }
+}
+
 impl Planner {
     pub(super) async fn load(rest: &Client, members: &Registry, scope: &Scope) -> Result<Self, Error> {
         let hub = Arc::new(Hub::new(rest).await?);
         let (units, undecodable) = Box::pin(load_units(rest, members)).await?;
-        let stored_revisions = revision::list(rest).await?;
+        let revisions = revision::list(rest).await?;
+
         let marker = Arc::clone(&hub);
         let changed = move |_: Option<&_>| marker.mark(|dirty| dirty.definitions = true);
-        Ok(Self {
-            members: members.clone(),
-            scope: scope.clone(),
-            store: Store::new(&hub, scope),
+        let watches = Watches {
             definitions: Cache::start(scope, Source::new(rest, DEFINITIONS), changed),
-            placements: watch_policies(&hub, PLACEMENTS, scope),
-            cluster_placements: watch_policies(&hub, CLUSTER_PLACEMENTS, scope),
             webhook_configurations: webhooks::watch(&hub, scope),
-            hub,
-            outbox: Outbox::default(),
-            peers: BTreeMap::new(),
-            fleet: Fleet::default(),
-            serving_fleet: Fleet::default(),
-            behaviours: BTreeMap::new(),
-            policies: BTreeMap::new(),
-            safeguards: BTreeMap::new(),
-            wide_mistakes: BTreeMap::new(),
-            chores: BTreeMap::new(),
             confirmations: Cache::start(scope, restore::source(rest), |_| {}),
             anchors: Cache::start(scope, restore::anchor_source(rest), |_| {}),
-            published_review: None,
-            policy_statuses: BTreeMap::new(),
-            units,
             decisions: (!undecodable.is_empty()).then(|| Cache::start(scope, Source::new(rest, DECISIONS), |_| {})),
-            undecodable,
-            conflicts: BTreeMap::new(),
-            needed: BTreeMap::new(),
-            released: BTreeMap::new(),
-            skipped_webhooks: Vec::new(),
+        };
+        let inputs = Inputs {
+            members: members.clone(),
+            store: Store::new(&hub, scope),
+            policies: Policies::watch(&hub, scope),
+            peers: BTreeMap::new(),
+            fleets: Fleets::default(),
+            units,
+            index: Index::default(),
+            hub,
+        };
+
+        Ok(Self {
+            inputs,
+            watches,
+            persisted: Persisted { revisions, undecodable, ..Persisted::default() },
+            dirty: Dirty::default(),
+            outbox: Outbox::default(),
             starved: BTreeMap::new(),
             autoscaled: Autoscaled::default(),
             fetch: fetch::without_network(),
-            stored_revisions,
-            dirty: Dirty::default(),
-            dirty_policy_statuses: BTreeSet::new(),
+            scope: scope.clone(),
         })
     }
 
     /// Waits for the hub's templates and policies.
     async fn synchronize(&mut self) {
-        let caches = [self.definitions.clone(), self.placements.clone(), self.cluster_placements.clone()];
-        for cache in caches.into_iter().chain(self.webhook_configurations.clone()) {
+        for cache in self
+            .inputs
+            .policies
+            .caches()
+            .into_iter()
+            .chain([self.watches.definitions.clone()])
+            .chain(self.watches.webhook_configurations.clone())
+        {
             cache.synced().await;
         }
-        self.store.follow(&self.definitions.all());
-        while !self.store.is_loaded() {
-            self.hub.wake.notified().await;
+        self.inputs.store.follow(&self.watches.definitions.all());
+        while !self.inputs.store.is_loaded() {
+            self.inputs.hub.wake.notified().await;
         }
         self.dirty.all_policies = true;
         self.read_policies();
@@ -247,7 +258,7 @@ impl Planner {
 
     pub(super) async fn run(&mut self, autoscaled: Autoscaled, fetch: Fetch) {
         (self.autoscaled, self.fetch) = (autoscaled, fetch);
-        let (hub, mut members) = (Arc::clone(&self.hub), self.members.subscribe());
+        let (hub, mut members) = (Arc::clone(&self.inputs.hub), self.inputs.members.subscribe());
         let clock = &hub.rest.env().clock;
         self.synchronize().await;
         let started = clock.now();
@@ -263,13 +274,13 @@ impl Planner {
                 self.check_unschedulable();
                 next_tick = now + TICK;
             }
-            warm = warm || now > started + WARM_UP || self.peers.values().all(Peer::is_known);
+            warm = warm || now > started + WARM_UP || self.inputs.peers.values().all(Peer::is_known);
             // A rebalance is served only once, so it must see what was done just before it, such as the end of a drain.
             if self.read_changes() {
                 self.read_members(true);
             }
             self.plan();
-            // A change of health plans every copy again. Back to back, that would starve the probes and so cause more.
+            // A change of health reviews every decision. Back to back, that would starve the probes and so cause more.
             if reads_health {
                 next_health = clock.now() + MAX_HEALTH_DELAY.min((clock.now() - now) * 4);
             }
@@ -281,7 +292,7 @@ impl Planner {
             }
             let has_reports = !self.dirty.reports.is_empty()
                 || !self.dirty.statuses.is_empty()
-                || !self.dirty_policy_statuses.is_empty();
+                || !self.dirty.policy_statuses.is_empty();
             if !self.dirty.namespaces.is_empty() || !self.dirty.objects.is_empty() || self.dirty.webhooks {
                 hub.wake.notify_one();
             }
@@ -309,16 +320,11 @@ impl Planner {
         }
     }
 
-    /// The time by which moves are measured.
-    fn now(&self) -> Instant {
-        self.members.now()
-    }
-
     /// Empties the inbox. Returns whether a rebalance is requested.
     fn read_changes(&mut self) -> bool {
-        let new = std::mem::take(&mut *self.hub.inbox.lock());
+        let new = std::mem::take(&mut *self.inputs.hub.inbox.lock());
         if new.definitions {
-            self.store.follow(&self.definitions.all());
+            self.inputs.store.follow(&self.watches.definitions.all());
         }
         if new.claims {
             let has_data = |unit: &Unit| {
@@ -326,10 +332,10 @@ impl Planner {
                 record.is_some_and(|it| it.pinned.len() + it.owners.len() + it.retained.len() > 0)
                     || unit.notes.iter().any(|note| note.reason == "ClaimsPinned")
             };
-            let concerned = self.units.iter().filter(|(_, units)| units.values().any(has_data));
+            let concerned = self.inputs.units.iter().filter(|(_, units)| units.values().any(has_data));
             self.dirty.namespaces.extend(concerned.map(|(namespace, _)| Arc::clone(namespace)));
         }
-        self.wide_mistakes.clear();
+        self.inputs.policies.wide_mistakes.clear();
         self.dirty.tombstones |= new.tombstones;
         self.dirty.all_policies |= new.all_policies;
         self.dirty.policies.extend(new.policies);
@@ -343,6 +349,7 @@ impl Planner {
 
     /// Works off everything that changes what the members should have.
     fn plan(&mut self) {
+        self.plan_changed_clusters();
         let concerns_webhooks =
             |key: &ObjectKey| &*key.kind == kinds::SERVICE || kinds::is_webhook_configuration(&key.kind);
         let reviews_webhooks = std::mem::take(&mut self.dirty.webhooks)
@@ -360,7 +367,7 @@ impl Planner {
         }
         while let Some(key) = self.dirty.objects.pop_first() {
             self.plan_object(&key);
-            for unit in self.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut) {
+            for unit in self.inputs.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut) {
                 unit.staging.is_current = false;
             }
             self.dirty.reports.insert(Arc::clone(&key.namespace));
@@ -368,59 +375,39 @@ impl Planner {
         }
     }
 
-    fn policy_object(&self, name: &PolicyName) -> Option<Arc<Value>> {
-        let cache = if name.namespace.is_empty() { &self.cluster_placements } else { &self.placements };
-        cache.get(&name.namespace, &name.name)
-    }
-
     /// Returns whether a rebalance is requested.
     fn read_policies(&mut self) -> bool {
-        let mut is_rebalanced = false;
         if std::mem::take(&mut self.dirty.all_policies) {
-            let objects = self.placements.all().into_iter().chain(self.cluster_placements.all());
-            let names = objects
-                .map(|object| crate::watcher::key(&object))
-                .map(|(namespace, name)| PolicyName { namespace, name });
-            self.dirty.policies.extend(names.chain(self.policies.keys().cloned()));
+            self.dirty.policies.extend(self.inputs.policies.names());
         }
+
+        let mut is_rebalanced = false;
         for name in std::mem::take(&mut self.dirty.policies) {
-            let object = self.policy_object(&name);
-            let new = object.as_deref().map(Policy::parse);
-            let old = match &object {
-                Some(object) => self.safeguards.insert(name.clone(), Safeguards::of(object)),
-                None => self.safeguards.remove(&name),
-            };
-            let fate = |it: Safeguards| (it.orphan, it.is_blocked);
-            let is_same = old.map(fate) == self.safeguards.get(&name).copied().map(fate);
-            let version = |policy: &Policy| (policy.uid.clone(), policy.generation, policy.rebalance.clone());
-            if is_same && new.as_ref().map(version) == self.policies.get(&name).map(|old| version(old)) {
-                continue;
-            }
-            let replaced = self.policies.remove(&name);
-            is_rebalanced |= replaced.zip(new.as_ref()).is_some_and(|(old, new)| old.rebalance != new.rebalance);
-            self.policy_statuses.remove(&name);
-            let behaviour = object.as_deref().map(|object| Arc::new(Behaviour::of(object)));
-            if self.behaviours.remove(&name).iter().chain(&behaviour).any(|it| it.allow_cluster_objects) {
+            let Some(change) = self.inputs.policies.refresh(&name) else { continue };
+            is_rebalanced |= change.is_rebalanced;
+            self.persisted.policy_statuses.remove(&name);
+
+            if change.concerns_releases {
                 self.dirty.namespaces.extend(RELEASE_SCOPES.map(Arc::from));
             }
-            self.behaviours.extend(behaviour.map(|behaviour| (name.clone(), behaviour)));
-            self.policies.extend(new.map(|policy| (name.clone(), Arc::new(policy))));
             if name.namespace.is_empty() {
                 self.dirty_all_namespaces();
             } else {
                 self.dirty.namespaces.insert(name.namespace.as_str().into());
             }
-            self.dirty_policy_statuses.insert(name);
+            self.dirty.policy_statuses.insert(name);
         }
         is_rebalanced
     }
 
     fn dirty_all_namespaces(&mut self) {
-        self.dirty.namespaces.extend(self.store.namespaces().into_iter().chain(self.units.keys().cloned()));
+        self.dirty
+            .namespaces
+            .extend(self.inputs.store.namespaces().into_iter().chain(self.inputs.units.keys().cloned()));
     }
 
     fn unit(&mut self, namespace: &str, policy: &PolicyName) -> Option<&mut Unit> {
-        self.units.get_mut(namespace)?.get_mut(policy)
+        self.inputs.units.get_mut(namespace)?.get_mut(policy)
     }
 
     fn written(&mut self, slot: Slot, written: Written) {
@@ -433,14 +420,14 @@ impl Planner {
                 }
             }
             (Slot::PolicyStatus(policy), Written::Failed(_)) => {
-                self.policy_statuses.remove(&policy);
-                self.dirty_policy_statuses.insert(policy);
+                self.persisted.policy_statuses.remove(&policy);
+                self.dirty.policy_statuses.insert(policy);
             }
             (Slot::Tombstone(uid), written) => self.tombstone_written(&uid, &written),
             (Slot::Webhooks(_), Written::Failed(_)) => self.dirty.webhooks = true,
             (Slot::Scale(key), Written::Failed(_)) => drop(self.dirty.reports.insert(key.namespace)),
             (Slot::Revision(id, owner), written) => self.revision_written(&id, owner, &written),
-            (Slot::Review, Written::Failed(_)) => self.published_review = None,
+            (Slot::Review, Written::Failed(_)) => self.persisted.review = None,
             (Slot::Status(key), Written::Failed(_)) => drop(self.dirty.statuses.insert(key)),
             _ => {}
         }

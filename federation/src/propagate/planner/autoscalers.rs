@@ -3,9 +3,9 @@
 use futures::FutureExt;
 use serde_json::{Value, json};
 
-use super::Planner;
 use super::members::Peer;
 use super::status::settle;
+use super::{Inputs, Planner};
 use crate::propagate::kinds::{self, ObjectKey};
 use crate::propagate::link::{Entry, Want};
 use crate::propagate::outbox::Slot;
@@ -20,7 +20,7 @@ impl Peer {
     }
 }
 
-impl Planner {
+impl Inputs {
     /// The workload of an autoscaler that the hub runs itself, and so does not copy.
     pub(super) fn scaled_on_hub(&self, autoscaler: &Template) -> Option<ObjectKey> {
         let body: &Value = Some(&autoscaler.body).filter(|_| &*autoscaler.kind.id == kinds::AUTOSCALER)?;
@@ -51,31 +51,6 @@ impl Planner {
         (present > 0 && needed > present).then_some((workload, Some(needed)))
     }
 
-    /// An autoscaler's place changes with its workload, not only with its own template.
-    pub(super) fn replan_autoscalers(&mut self, namespace: &str) {
-        let (is_concerned, mut scaled) =
-            (self.units_of(namespace).any(|it| it.behaviour.autoscales_on_hub()), Vec::new());
-        for autoscaler in self.store.templates_of(namespace, kinds::AUTOSCALER).into_iter().filter(|_| is_concerned) {
-            self.plan_object(&autoscaler.key);
-            match self.replicas_to_take_over(&autoscaler) {
-                Some((workload, Some(replicas))) => self.scale(workload, replicas),
-                Some(_) => {}
-                None => scaled.extend(
-                    self.scaled_on_hub(&autoscaler).map(|it| (autoscaler.key.name.to_string(), self.hosts(&it))),
-                ),
-            }
-        }
-        self.autoscaled.replace(namespace, scaled);
-    }
-
-    fn scale(&mut self, workload: ObjectKey, replicas: u32) {
-        let Some(stored) = self.store.get(&workload) else { return };
-        let (rest, path) = (self.hub.rest.clone(), format!("{}/scale", stored.template.kind.path(&workload)));
-        let patch = json!({"metadata": {"resourceVersion": stored.resource_version}, "spec": {"replicas": replicas}});
-        self.outbox
-            .push(Slot::Scale(workload), async move { settle(&rest, rest.patch(&path, &patch).await).await }.boxed());
-    }
-
     /// The clusters that have pods of a workload, or should have. An unreachable one has no client.
     fn hosts(&self, workload: &ObjectKey) -> Vec<(String, Option<kube::Client>)> {
         let hosts = self.peers.iter().filter_map(|(name, peer)| {
@@ -86,5 +61,36 @@ impl Planner {
                 .then(|| (name.clone(), is_reachable.then(|| peer.member.client.clone())))
         });
         hosts.collect()
+    }
+}
+
+impl Planner {
+    /// An autoscaler's place changes with its workload, not only with its own template.
+    pub(super) fn replan_autoscalers(&mut self, namespace: &str) {
+        let (is_concerned, mut scaled) =
+            (self.inputs.units_of(namespace).any(|it| it.behaviour.autoscales_on_hub()), Vec::new());
+        for autoscaler in
+            self.inputs.store.templates_of(namespace, kinds::AUTOSCALER).into_iter().filter(|_| is_concerned)
+        {
+            self.plan_object(&autoscaler.key);
+            match self.inputs.replicas_to_take_over(&autoscaler) {
+                Some((workload, Some(replicas))) => self.scale(workload, replicas),
+                Some(_) => {}
+                None => scaled.extend(
+                    self.inputs
+                        .scaled_on_hub(&autoscaler)
+                        .map(|it| (autoscaler.key.name.to_string(), self.inputs.hosts(&it))),
+                ),
+            }
+        }
+        self.autoscaled.replace(namespace, scaled);
+    }
+
+    fn scale(&mut self, workload: ObjectKey, replicas: u32) {
+        let Some(stored) = self.inputs.store.get(&workload) else { return };
+        let (rest, path) = (self.inputs.hub.rest.clone(), format!("{}/scale", stored.template.kind.path(&workload)));
+        let patch = json!({"metadata": {"resourceVersion": stored.resource_version}, "spec": {"replicas": replicas}});
+        self.outbox
+            .push(Slot::Scale(workload), async move { settle(&rest, rest.patch(&path, &patch).await).await }.boxed());
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::members::Peer;
-use super::{Planner, Unit};
+use super::{Inputs, Unit};
 use crate::members::Reach;
 use crate::placement::decision::Assignment;
 use crate::placement::record::{Record, Stateful};
 use crate::propagate::kinds::{self, ObjectKey};
 use crate::propagate::template::Template;
 
-impl Planner {
+impl Inputs {
     pub(super) fn records<'a>(&'a self, namespace: &str) -> impl Iterator<Item = &'a Record> {
         self.units_of(namespace).filter_map(|unit| unit.decision.as_ref())
     }

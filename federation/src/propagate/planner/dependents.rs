@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::selector::LabelSelector;
 use serde_json::Value;
 
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::items;
 use crate::placement::budget::{self, Pods};
 use crate::placement::decide::{Note, listed};
@@ -36,7 +36,7 @@ impl Workload<'_> {
     }
 }
 
-impl Planner {
+impl Inputs {
     /// One adaptation for each of these clusters.
     pub(super) fn follow_workloads(&self, template: &Template, unit: &Unit, clusters: &[&str]) -> Vec<Adaptation> {
         let mut adaptations = vec![Adaptation::default(); clusters.len()];
@@ -170,11 +170,13 @@ impl Planner {
         let gaps = listed(gaps, ". ");
         (!gaps.is_empty()).then(|| Note::new("ServiceWithoutEndpoints", gaps))
     }
+}
 
+impl Planner {
     /// Budgets change with their workloads' state, not only with their own templates.
     pub(super) fn replan_budgets(&mut self, namespace: &str) {
-        if self.units_of(namespace).any(|unit| unit.behaviour.has_dependents_follow()) {
-            for template in self.store.templates_of(namespace, kinds::BUDGET) {
+        if self.inputs.units_of(namespace).any(|unit| unit.behaviour.has_dependents_follow()) {
+            for template in self.inputs.store.templates_of(namespace, kinds::BUDGET) {
                 self.plan_object(&template.key);
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Planner, Unit};
+use super::{Inputs, Unit};
 use crate::members::Reach;
 use crate::placement::decide::listed;
 use crate::placement::rollout::Progress;
@@ -82,7 +82,7 @@ fn problem(entry: &Entry, template: &Template, proven: &mut Option<u64>) -> Opti
     })
 }
 
-impl Planner {
+impl Inputs {
     /// Earlier stages count too while they can be reached, since a fault may take time to show.
     pub(super) fn health(&self, namespace: &str, unit: &Unit, progress: &Progress, proven: &mut Proven) -> Health {
         let Some(revision) = unit.revision(progress.latest) else { return Health::Unknown };

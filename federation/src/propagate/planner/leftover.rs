@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Planner, Unit};
+use super::{Inputs, Unit};
 use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey};
 use crate::propagate::link::{Kept, Neighbours, Observed, Step, Want};
@@ -71,7 +71,7 @@ impl Case {
     }
 }
 
-impl Planner {
+impl Inputs {
     pub(super) fn leftover(&self, subject: &Subject<'_>, copy: &Observed, neighbours: Neighbours<'_>) -> Want {
         let Neighbours { holdings, has_running } = neighbours;
         let Subject { key, template, winner, is_custom, exists } = *subject;
@@ -79,7 +79,7 @@ impl Planner {
         let maker = self.units_of(&key.namespace).find(made);
         let is_recorded = maker.is_some()
             || &*key.kind == kinds::DEFINITION
-                && (self.needed.contains_key(&key.name)
+                && (self.index.needed.contains_key(&key.name)
                     || self.units.values().flat_map(BTreeMap::values).any(|unit| made(&unit)));
         let is_fenced = winner.and_then(|unit| unit.decision.as_ref()).is_some_and(|it| it.lease_seconds.is_some());
         let is_dropped =

@@ -33,6 +33,13 @@ pub(super) struct Peer {
     scope: Scope,
 }
 
+#[derive(Default)]
+pub(super) struct Fleets {
+    pub all: Fleet,
+    /// The same clusters, but those without ready nodes are lost too.
+    pub serving: Fleet,
+}
+
 impl Peer {
     /// Whether a status can be written without waiting for this member.
     pub(super) fn is_known(&self) -> bool {
@@ -84,24 +91,61 @@ fn serving_health(health: Health, lacks_nodes: bool, lasted: Duration, threshold
 }
 
 impl Planner {
-    /// Returns whether a stored decision could change.
-    pub(super) fn update_fleets(&mut self, candidates: Vec<Candidate>, braking: bool) -> bool {
-        let counting =
-            self.policies.values().filter(|it| self.behaviours.get(&it.name).is_some_and(|it| it.lost_without_nodes));
-        let (thresholds, now) = (counting.filter_map(|policy| policy.spec.failover_after()).collect(), self.now());
+    /// Marks what the difference from the previous fleet concerns.
+    pub(super) fn update_fleets(&mut self, candidates: Vec<Candidate>, braking: bool) {
+        let counting = self
+            .inputs
+            .policies
+            .parsed
+            .values()
+            .filter(|it| self.inputs.policies.behaviours.get(&it.name).is_some_and(|it| it.lost_without_nodes));
+        let (thresholds, now) =
+            (counting.filter_map(|policy| policy.spec.failover_after()).collect(), self.inputs.now());
         let serving = candidates.iter().filter_map(|candidate| {
-            let peer = self.peers.get(&candidate.name)?;
+            let peer = self.inputs.peers.get(&candidate.name)?;
             let lasted = now.saturating_duration_since(peer.nodes_changed);
             let health = serving_health(candidate.health, peer.member.cluster.lacks_ready_nodes(), lasted, &thresholds);
             Some(Candidate { health, ..candidate.clone() })
         });
         let serving = Fleet::new(serving.collect(), braking);
-        self.serving_fleet.update(serving) | self.fleet.update(Fleet::new(candidates, braking))
+        let all = Fleet::new(candidates, braking);
+
+        if self.inputs.fleets.all.braking != braking || !self.inputs.fleets.all.clusters.keys().eq(all.clusters.keys())
+        {
+            self.dirty_all_namespaces();
+        } else {
+            self.dirty.clusters.extend(
+                self.inputs.fleets.all.changed(&all).chain(self.inputs.fleets.serving.changed(&serving)).cloned(),
+            );
+        }
+        self.inputs.fleets.all.update(all);
+        self.inputs.fleets.serving.update(serving);
+    }
+
+    /// Any decision may turn to a changed cluster. Unless one does, only the objects with a copy there are planned.
+    pub(super) fn plan_changed_clusters(&mut self) {
+        let clusters = std::mem::take(&mut self.dirty.clusters);
+        if clusters.is_empty() {
+            return;
+        }
+
+        let undecided = self.inputs.units.keys().filter(|namespace| !self.dirty.namespaces.contains(*namespace));
+        for namespace in undecided.cloned().collect::<Vec<_>>() {
+            self.schedule(&namespace);
+            if self.review_mistakes(&namespace) {
+                self.dirty.namespaces.insert(Arc::clone(&namespace));
+            }
+            self.dirty.reports.insert(namespace);
+        }
+
+        for peer in clusters.iter().filter_map(|cluster| self.inputs.peers.get(cluster)) {
+            self.dirty.objects.extend(peer.link.copies.lock().entries.keys().cloned());
+        }
     }
 
     /// Budgets follow the drains of nodes.
     pub(super) fn follow_strain(&mut self, cluster: &str, strain: Arc<Strain>) {
-        let Some(peer) = self.peers.get_mut(cluster) else { return };
+        let Some(peer) = self.inputs.peers.get_mut(cluster) else { return };
         let changed = peer.strain.draining.symmetric_difference(&strain.draining);
         self.dirty.reports.extend(changed.map(|namespace| namespace.as_str().into()));
         peer.strain = strain;
@@ -109,9 +153,9 @@ impl Planner {
 
     /// Without `reads_health` the fleet stays as it is, unless a member has come or gone.
     pub(super) fn read_members(&mut self, reads_health: bool) {
-        let members = self.members.snapshot();
-        let known = self.peers.len();
-        self.peers.retain(|name, peer| {
+        let members = self.inputs.members.snapshot();
+        let known = self.inputs.peers.len();
+        self.inputs.peers.retain(|name, peer| {
             let stays =
                 members.get(name).is_some_and(|member| member.cluster.metadata.uid == peer.member.cluster.metadata.uid);
             if !stays {
@@ -119,49 +163,53 @@ impl Planner {
             }
             stays
         });
-        let mut changed = self.peers.len() != known || known != members.len();
+        let mut changed = self.inputs.peers.len() != known || known != members.len();
         for (name, member) in members.iter() {
             changed |= self.follow_member(name, member);
-            self.follow_strain(name, self.members.strain(name));
+            self.follow_strain(name, self.inputs.members.strain(name));
         }
         if !reads_health && !changed {
             return;
         }
-        let thresholds = self.policies.values().filter_map(|policy| policy.spec.failover_after()).collect();
+        let thresholds =
+            self.inputs.policies.parsed.values().filter_map(|policy| policy.spec.failover_after()).collect();
         let staying = members.values().filter(|member| !member.cluster.is_leaving());
         let candidates: Vec<_> = staying
-            .map(|member| Candidate::of(&member.cluster, health(member, self.members.timers(member), &thresholds)))
+            .map(|member| {
+                Candidate::of(&member.cluster, health(member, self.inputs.members.timers(member), &thresholds))
+            })
             .collect();
         // A drained cluster is down by the administrator's word, and one that never connected was not lost.
         let counted =
             candidates.iter().filter(|candidate| !candidate.is_drained()).map(|candidate| &members[&candidate.name]);
         let counted: Vec<_> = counted.filter(|member| !member.cluster.status.cluster_id.is_empty()).collect();
-        let lost: Vec<_> = counted.iter().filter_map(|member| self.members.timers(member).lost).collect();
-        if self.update_fleets(candidates, brakes(&lost, counted.len())) || changed {
+        let lost: Vec<_> = counted.iter().filter_map(|member| self.inputs.members.timers(member).lost).collect();
+        self.update_fleets(candidates, brakes(&lost, counted.len()));
+        if changed {
             self.dirty_all_namespaces();
         }
     }
 
     /// Returns whether the member has begun or ceased to purge.
     pub(super) fn follow_member(&mut self, name: &str, member: &MemberCluster) -> bool {
-        if !self.peers.contains_key(name) {
+        if !self.inputs.peers.contains_key(name) {
             let peer = self.start_worker(name, member);
-            self.peers.insert(name.to_owned(), peer);
+            self.inputs.peers.insert(name.to_owned(), peer);
         }
-        let Some(peer) = self.peers.get_mut(name) else { return false };
+        let Some(peer) = self.inputs.peers.get_mut(name) else { return false };
         let complete = peer.link.copies.lock().is_complete();
         let is_read = peer.link.copies.lock().is_read();
         let old = std::mem::replace(&mut peer.member, member.clone());
         let was_complete = std::mem::replace(&mut peer.complete, complete);
         if old.cluster.lacks_ready_nodes() != member.cluster.lacks_ready_nodes() {
-            peer.nodes_changed = self.members.now();
+            peer.nodes_changed = self.inputs.members.now();
         }
         if was_complete != complete || old.reach != member.reach {
-            self.dirty.reports.extend(self.units.keys().cloned());
+            self.dirty.reports.extend(self.inputs.units.keys().cloned());
         }
         if std::mem::replace(&mut peer.is_read, is_read) != is_read {
-            self.hub.mark(|dirty| dirty.claims = true);
-            self.dirty.reports.extend(self.units.keys().cloned());
+            self.inputs.hub.mark(|dirty| dirty.claims = true);
+            self.dirty.reports.extend(self.inputs.units.keys().cloned());
         }
         peer.reachable.send_if_modified(|was| std::mem::replace(was, member.is_reachable()) != *was);
         if is_purging(&old) && member.is_reachable() && complete && peer.link.copies.lock().entries.is_empty() {
@@ -171,11 +219,11 @@ impl Planner {
     }
 
     fn start_worker(&self, name: &str, member: &MemberCluster) -> Peer {
-        let rest = api_client(member.client.clone(), self.hub.rest.env().clone());
-        let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.hub));
+        let rest = api_client(member.client.clone(), self.inputs.hub.rest.env().clone());
+        let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.inputs.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
         scope.spawn_until_cancelled("propagate", worker::run(Arc::clone(&link), receiver));
-        let (strain, nodes_changed) = (Arc::default(), self.now());
+        let (strain, nodes_changed) = (Arc::default(), self.inputs.now());
         Peer { link, member: member.clone(), strain, nodes_changed, reachable, complete: false, is_read: false, scope }
     }
 
@@ -184,7 +232,7 @@ impl Planner {
         let metadata = &member.cluster.metadata;
         let others: Vec<_> = metadata.finalizers.iter().filter(|name| *name != COPIES_FINALIZER).collect();
         let patch = json!({ "metadata": { "resourceVersion": metadata.resource_version, "finalizers": others } });
-        let (rest, path) = (self.hub.rest.clone(), CLUSTERS.path("", &metadata.name));
+        let (rest, path) = (self.inputs.hub.rest.clone(), CLUSTERS.path("", &metadata.name));
         let write = async move { rest.patch(&path, &patch).await.map_or_else(Written::Failed, |_| Written::Done) };
         self.outbox.push(Slot::Cluster(metadata.name.clone()), write.boxed());
     }

@@ -19,27 +19,28 @@ pub(super) struct Wide {
 impl Planner {
     /// Returns whether a unit has begun or ceased to be mistaken.
     pub(super) fn review_mistakes(&mut self, namespace: &Arc<str>) -> bool {
-        let units = self.units.get(namespace).into_iter().flatten();
+        let units = self.inputs.units.get(namespace).into_iter().flatten();
         let units: Vec<_> = units.map(|(name, unit)| (name.clone(), unit.policy.is_some())).collect();
         let mut changed = false;
         for (name, is_covered) in units {
-            let policy = self.policies.get(&name).cloned();
+            let policy = self.inputs.policies.parsed.get(&name).cloned();
             let mut notes = Vec::new();
             match policy.as_deref() {
                 Some(policy) if name.namespace == **namespace => {
                     let spec = &policy.spec;
                     if is_covered && spec.resources.len() + spec.cluster_resources.len() + spec.overrides.len() > 0 {
-                        notes = unused(policy, &self.store.templates(namespace));
+                        notes = unused(policy, &self.inputs.store.templates(namespace));
                     }
                 }
                 Some(policy) if is_covered && !policy.spec.resources.is_empty() => notes = self.wide(policy).resources,
-                Some(policy) if !is_covered && self.store.get(&ObjectKey::of_namespace(namespace)).is_some() => {
+                Some(policy) if !is_covered && self.inputs.store.get(&ObjectKey::of_namespace(namespace)).is_some() => {
                     notes.extend(self.wide(policy).namespaces);
                 }
                 _ => {}
             }
             let is_wrong = policy.is_some_and(|policy| {
-                policy.invalid.is_some() || policy.spec.named_clusters().any(|it| !self.fleet.clusters.contains_key(it))
+                policy.invalid.is_some()
+                    || policy.spec.named_clusters().any(|it| !self.inputs.fleets.all.clusters.contains_key(it))
             });
             let Some(unit) = self.unit(namespace, &name) else { continue };
             let is_mistaken = is_wrong || !notes.is_empty() || unit.notes.iter().any(is_mistake);
@@ -51,16 +52,16 @@ impl Planner {
 
     /// Computed once in each round of the planner.
     fn wide(&mut self, policy: &Policy) -> Wide {
-        if let Some(known) = self.wide_mistakes.get(&policy.name) {
+        if let Some(known) = self.inputs.policies.wide_mistakes.get(&policy.name) {
             return known.clone();
         }
         let Some(selection) = &policy.spec.namespaces else { return Wide::default() };
-        let find = |name: &str| self.store.get(&ObjectKey::of_namespace(name));
-        let mut covered = self.store.namespaces();
+        let find = |name: &str| self.inputs.store.get(&ObjectKey::of_namespace(name));
+        let mut covered = self.inputs.store.namespaces();
         covered.retain(|name| find(name).is_some_and(|stored| policy.covers(Some(&stored.template.body))));
         let mut wide = Wide::default();
         for (index, filter) in policy.spec.resources.iter().enumerate() {
-            let mut templates = covered.iter().flat_map(|namespace| self.store.templates(namespace));
+            let mut templates = covered.iter().flat_map(|namespace| self.inputs.store.templates(namespace));
             if !templates.any(|template| !template.key.is_namespace() && filter.matches(&template.body)) {
                 wide.resources.push(unused_resource("resources", index));
             }
@@ -71,7 +72,7 @@ impl Planner {
             let message = format!("no namespace {what}; create one or change spec.namespaces");
             wide.namespaces = Some(Note::new("NoNamespace", message));
         }
-        self.wide_mistakes.insert(policy.name.clone(), wide.clone());
+        self.inputs.policies.wide_mistakes.insert(policy.name.clone(), wide.clone());
         wide
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::members::Peer;
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::{items, text};
 use crate::members::Reach;
 use crate::placement::decide::listed;
@@ -202,69 +202,7 @@ fn unready(key: &ObjectKey, entry: &Entry, target: &Target, old: &[&Value]) -> O
     })
 }
 
-impl Planner {
-    /// Ends the unit's move if it can. Returns what the move waits for.
-    pub(super) fn advance_move(&mut self, namespace: &Arc<str>, name: &PolicyName) -> String {
-        let (now, timeout) = (self.now(), self.safeguards.get(name).and_then(|it| it.move_timeout));
-        // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
-        let is_deciding = self.units_of(namespace).any(|unit| unit.writing);
-        let (mut pinned, mistaken) = (self.pinned_by_others(namespace, name), self.held_by_mistakes(namespace));
-        let Some(unit) = self.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
-            return String::new();
-        };
-        let Some((_, decision)) = unit.settled().filter(|_| !is_deciding) else { return String::new() };
-        let held = |peer: &Peer| self.hub.restore.lock().holds(&peer.link.uid);
-        let progress = {
-            let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
-            let sites = locked.iter().map(|(cluster, peer, copies)| Site {
-                cluster,
-                is_reachable: peer.member.is_reachable(),
-                copies,
-                own_revision: (!held(peer)).then_some(self.hub.revision),
-                pinned: pinned.remove(*cluster).unwrap_or_default(),
-                mistaken: &mistaken,
-            });
-            // A limit on the replicas is the user's own choice only in the move that an edit causes.
-            let mut progress =
-                progress(&sites.collect::<Vec<_>>(), namespace, &unit.name, decision.reason != "Scheduled");
-            let is_unknown =
-                |name: &&str| self.peers.get(*name).is_some_and(|peer| peer.member.reach == Reach::Unknown);
-            progress.is_unread |= decision.involved().iter().any(is_unknown);
-            progress
-        };
-        for (cluster, key) in &progress.unfenced {
-            self.peers[cluster].link.fence(key);
-        }
-        let involved = decision.involved().into_iter().filter(|_| decision.divided);
-        let (reached, lost): (Vec<_>, Vec<_>) =
-            involved.filter_map(|name| self.peers.get(name)).partition(|peer| peer.member.is_reachable());
-        // Going back to the division of a backup is a move too, and the backup does not say so.
-        if reached.iter().any(|peer| held(peer)) {
-            if unit.moving.replace(now).is_none() {
-                self.dirty.namespaces.insert(Arc::clone(namespace));
-            }
-            return String::new();
-        }
-        // An unreachable cluster may be the one that has replicas to give up.
-        if !progress.is_leaving && (unit.moving.is_none() || !lost.is_empty()) {
-            return String::new();
-        }
-        let since = *unit.moving.get_or_insert(now);
-        let is_overdue = timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0);
-        let waits = !progress.awaited.is_empty()
-            && (!is_overdue || progress.is_refused)
-            && !quorate_env::bugs::happens("move-empties-before-ready");
-        if waits || progress.is_unread || progress.is_leaving && unit.is_mistaken {
-            return listed(progress.awaited, ", ");
-        }
-        unit.moving = None;
-        for peer in self.peers.values().filter(|peer| peer.member.is_reachable()) {
-            peer.link.end_waits(namespace, &unit.name);
-        }
-        self.dirty.namespaces.insert(Arc::clone(namespace));
-        String::new()
-    }
-
+impl Inputs {
     /// The objects whose policy has no usable decision because of a mistake, each with that policy.
     fn held_by_mistakes(&self, namespace: &str) -> BTreeMap<ObjectKey, PolicyName> {
         let is_stuck = |unit: &Unit| unit.is_mistaken && unit.settled().is_none();
@@ -291,11 +229,78 @@ impl Planner {
         }
         pinned
     }
+}
+
+impl Planner {
+    /// Ends the unit's move if it can. Returns what the move waits for.
+    pub(super) fn advance_move(&mut self, namespace: &Arc<str>, name: &PolicyName) -> String {
+        let (now, timeout) =
+            (self.inputs.now(), self.inputs.policies.safeguards.get(name).and_then(|it| it.move_timeout));
+        // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
+        let is_deciding = self.inputs.units_of(namespace).any(|unit| unit.writing);
+        let (mut pinned, mistaken) =
+            (self.inputs.pinned_by_others(namespace, name), self.inputs.held_by_mistakes(namespace));
+        let Some(unit) = self.inputs.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
+            return String::new();
+        };
+        let Some((_, decision)) = unit.settled().filter(|_| !is_deciding) else { return String::new() };
+        let held = |peer: &Peer| self.inputs.hub.restore.lock().holds(&peer.link.uid);
+        let progress = {
+            let locked: Vec<_> =
+                self.inputs.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
+            let sites = locked.iter().map(|(cluster, peer, copies)| Site {
+                cluster,
+                is_reachable: peer.member.is_reachable(),
+                copies,
+                own_revision: (!held(peer)).then_some(self.inputs.hub.revision),
+                pinned: pinned.remove(*cluster).unwrap_or_default(),
+                mistaken: &mistaken,
+            });
+            // A limit on the replicas is the user's own choice only in the move that an edit causes.
+            let mut progress =
+                progress(&sites.collect::<Vec<_>>(), namespace, &unit.name, decision.reason != "Scheduled");
+            let is_unknown =
+                |name: &&str| self.inputs.peers.get(*name).is_some_and(|peer| peer.member.reach == Reach::Unknown);
+            progress.is_unread |= decision.involved().iter().any(is_unknown);
+            progress
+        };
+        for (cluster, key) in &progress.unfenced {
+            self.inputs.peers[cluster].link.fence(key);
+        }
+        let involved = decision.involved().into_iter().filter(|_| decision.divided);
+        let (reached, lost): (Vec<_>, Vec<_>) =
+            involved.filter_map(|name| self.inputs.peers.get(name)).partition(|peer| peer.member.is_reachable());
+        // Going back to the division of a backup is a move too, and the backup does not say so.
+        if reached.iter().any(|peer| held(peer)) {
+            if unit.moving.replace(now).is_none() {
+                self.dirty.namespaces.insert(Arc::clone(namespace));
+            }
+            return String::new();
+        }
+        // An unreachable cluster may be the one that has replicas to give up.
+        if !progress.is_leaving && (unit.moving.is_none() || !lost.is_empty()) {
+            return String::new();
+        }
+        let since = *unit.moving.get_or_insert(now);
+        let is_overdue = timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0);
+        let waits = !progress.awaited.is_empty()
+            && (!is_overdue || progress.is_refused)
+            && !quorate_env::bugs::happens("move-empties-before-ready");
+        if waits || progress.is_unread || progress.is_leaving && unit.is_mistaken {
+            return listed(progress.awaited, ", ");
+        }
+        unit.moving = None;
+        for peer in self.inputs.peers.values().filter(|peer| peer.member.is_reachable()) {
+            peer.link.end_waits(namespace, &unit.name);
+        }
+        self.dirty.namespaces.insert(Arc::clone(namespace));
+        String::new()
+    }
 
     /// After a member's release. The wait for the confirmation does not count towards a timeout.
     pub(super) fn resume_moves(&mut self) {
-        let now = self.now();
-        for (namespace, units) in &mut self.units {
+        let now = self.inputs.now();
+        for (namespace, units) in &mut self.inputs.units {
             for since in units.values_mut().filter_map(|unit| unit.moving.as_mut()) {
                 *since = now;
                 self.dirty.reports.insert(Arc::clone(namespace));
@@ -305,17 +310,17 @@ impl Planner {
 
     /// Has the moves looked at again whose timeout has passed, or whose replacements have settled.
     pub(super) fn check_moves(&mut self) {
-        let clock = &self.hub.rest.env().clock;
-        for peer in self.peers.values() {
+        let clock = &self.inputs.hub.rest.env().clock;
+        for peer in self.inputs.peers.values() {
             let scaled_down = &mut peer.link.copies.lock().scaled_down;
             let settled = scaled_down.extract_if(.., |_, (at, _)| *at + SCALE_DOWN_LAG <= clock.now());
             self.dirty.reports.extend(settled.map(|(key, _)| key.namespace));
         }
-        let now = self.now();
-        for (namespace, units) in &self.units {
+        let now = self.inputs.now();
+        for (namespace, units) in &self.inputs.units {
             for (name, unit) in units {
                 let Some(since) = unit.moving else { continue };
-                let timeout = self.safeguards.get(name).and_then(|it| it.move_timeout);
+                let timeout = self.inputs.policies.safeguards.get(name).and_then(|it| it.move_timeout);
                 if timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0) {
                     self.dirty.reports.insert(Arc::clone(namespace));
                 }

@@ -8,7 +8,7 @@ use quorate_api::quota::Amounts;
 use serde_json::Value;
 
 use super::members::Peer;
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::items;
 use crate::placement::decide::{Note, listed};
 use crate::placement::quota::{Demand, Need, admit, divide};
@@ -163,7 +163,7 @@ fn divided_limits(quota: &Template) -> Amounts {
     Amounts::read(quota.body.pointer("/spec/hard")).only(usage::is_divided)
 }
 
-impl Planner {
+impl Inputs {
     /// `sizes` remembers the pod and the claims of each object, by the address of its template.
     fn cluster_load(
         &self,
@@ -249,11 +249,13 @@ impl Planner {
             format!("the clusters together need more than {}; raise it or scale down", listed(&exhausted, ", "));
         (!exhausted.is_empty()).then(|| Note::new("QuotaExceeded", message))
     }
+}
 
+impl Planner {
     /// The parts change with the members' use, not only with the template.
     pub(super) fn replan_quotas(&mut self, namespace: &str) {
-        if self.units_of(namespace).any(|unit| unit.behaviour.sums_quotas()) {
-            for template in self.store.templates_of(namespace, kinds::QUOTA) {
+        if self.inputs.units_of(namespace).any(|unit| unit.behaviour.sums_quotas()) {
+            for template in self.inputs.store.templates_of(namespace, kinds::QUOTA) {
                 self.plan_object(&template.key);
             }
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::members::Peer;
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::text;
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::Note;
@@ -43,7 +43,7 @@ impl Peer {
     }
 }
 
-impl Planner {
+impl Inputs {
     /// The namespace of the release that a cluster-scoped object belongs to.
     pub(super) fn release_of(&self, template: &Template) -> Option<Arc<str>> {
         release::namespace_of(template, || self.store.templates_of("", CLUSTER_ROLE_BINDING))
@@ -71,32 +71,35 @@ impl Planner {
         Record { decision, ..Record::default() }
     }
 
-    /// Keeps the index of the releases' objects current.
-    pub(super) fn index_release(&mut self, key: &ObjectKey, template: Option<&Template>, is_placed: bool) {
-        let new = template.and_then(|it| self.release_of(it)).map(|namespace| Released { namespace, is_placed });
-        if self.released.get(key) == new.as_ref() {
-            return;
-        }
-        let old = self.released.remove(key);
-        self.dirty.reports.extend(old.iter().chain(&new).map(|it| Arc::clone(&it.namespace)));
-        self.released.extend(new.map(|new| (key.clone(), new)));
-        if let Some(binding) = template.filter(|it| namespace_of_hook(it).is_some()) {
-            self.dirty.objects.insert(ObjectKey::new(&CLUSTER_ROLE.into(), "", text(&binding.body, "/roleRef/name")));
-        }
-    }
-
     fn released_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = (&'a ObjectKey, &'a Released)> {
-        self.released.iter().filter(move |(_, released)| *released.namespace == *namespace)
+        self.index.released.iter().filter(move |(_, released)| *released.namespace == *namespace)
     }
 
     pub(super) fn unplaced_release_objects(&self, namespace: &str) -> Option<Note> {
         let unplaced = self.released_in(namespace).filter(|(_, released)| !released.is_placed);
         release::unplaced(unplaced.map(|(key, _)| key.to_string()))
     }
+}
+
+impl Planner {
+    /// Keeps the index of the releases' objects current.
+    pub(super) fn index_release(&mut self, key: &ObjectKey, template: Option<&Template>, is_placed: bool) {
+        let new = template.and_then(|it| self.inputs.release_of(it)).map(|namespace| Released { namespace, is_placed });
+        if self.inputs.index.released.get(key) == new.as_ref() {
+            return;
+        }
+        let old = self.inputs.index.released.remove(key);
+        self.dirty.reports.extend(old.iter().chain(&new).map(|it| Arc::clone(&it.namespace)));
+        self.inputs.index.released.extend(new.map(|new| (key.clone(), new)));
+        if let Some(binding) = template.filter(|it| namespace_of_hook(it).is_some()) {
+            self.dirty.objects.insert(ObjectKey::new(&CLUSTER_ROLE.into(), "", text(&binding.body, "/roleRef/name")));
+        }
+    }
 
     /// A release's objects leave a cluster after its workloads, and its definitions arrive with its roles.
     pub(super) fn replan_releases(&mut self, namespace: &str) {
         let units = self
+            .inputs
             .units_of(namespace)
             .filter(|unit| unit.behaviour.allow_cluster_objects && !RELEASE_SCOPES.contains(&namespace));
         let settled = units.filter_map(|unit| Some((unit, unit.settled()?.1)));
@@ -106,10 +109,10 @@ impl Planner {
         if clusters.is_empty() {
             return;
         }
-        let keys: Vec<_> = self.released_in(namespace).map(|(key, _)| key.clone()).collect();
-        let roles = keys.iter().filter(|key| &*key.kind == CLUSTER_ROLE).filter_map(|key| self.store.get(key));
+        let keys: Vec<_> = self.inputs.released_in(namespace).map(|(key, _)| key.clone()).collect();
+        let roles = keys.iter().filter(|key| &*key.kind == CLUSTER_ROLE).filter_map(|key| self.inputs.store.get(key));
         let roles: Vec<_> = roles.map(|stored| stored.template).collect();
-        for definition in release::definitions_of(&roles, self.store.templates_of("", kinds::DEFINITION)) {
+        for definition in release::definitions_of(&roles, self.inputs.store.templates_of("", kinds::DEFINITION)) {
             self.need(&definition.key.name, clusters.clone());
         }
         self.dirty.objects.extend(keys);

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use futures::FutureExt;
 
-use super::Planner;
 use super::members::Peer;
 use super::status::settle;
+use super::{Inputs, Planner};
 use crate::client::text;
 use crate::placement::stable_hash;
 use crate::propagate::kinds::DEFINITION;
@@ -60,13 +60,25 @@ fn lines(cluster: &str, changes: &[(&str, String)]) -> Vec<String> {
     lines
 }
 
+impl Inputs {
+    /// A kept copy is not compared with its template, and the next edit of its Placement could roll it back.
+    fn keeps_copy_of_template(&self, peer: &Peer) -> bool {
+        let kept: Vec<_> = {
+            let copies = peer.link.copies.lock();
+            let kept = copies.entries.iter().filter(|(_, it)| matches!(it.want, Want::Keep(_)) && it.copy.is_some());
+            kept.map(|(key, _)| key.clone()).collect()
+        };
+        kept.iter().any(|key| !key.is_namespace() && &*key.kind != DEFINITION && self.store.get(key).is_some())
+    }
+}
+
 impl Planner {
     /// Keeps an edit or a deletion of the anchor from looking like a restore to the next leader.
     pub(super) fn follow_anchor(&mut self) {
-        if let Some(anchor) = restore::find_anchor(&self.anchors) {
-            self.hub.restore.lock().follow(&anchor);
-        } else if self.anchors.is_synced() {
-            let rest = self.hub.rest.clone();
+        if let Some(anchor) = restore::find_anchor(&self.watches.anchors) {
+            self.inputs.hub.restore.lock().follow(&anchor);
+        } else if self.watches.anchors.is_synced() {
+            let rest = self.inputs.hub.rest.clone();
             let write = async move { settle(&rest, restore::write_anchor(&rest).await.map(drop)).await };
             self.outbox.push(Slot::Anchor, write.boxed());
         }
@@ -75,39 +87,40 @@ impl Planner {
     /// Call it after planning.
     pub(super) fn review_restore(&mut self) {
         let seed = {
-            let restore = self.hub.restore.lock();
+            let restore = self.inputs.hub.restore.lock();
             restore.happened.then(|| format!("{} {}", restore.anchor, restore.noticed))
         };
         let Some(seed) = seed else { return self.publish(&Review::default()) };
         let (mut review, mut listed, mut harmless) = (Review::default(), Vec::new(), Vec::new());
-        let is_deciding = self.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
-        for (name, peer) in &self.peers {
-            if !self.hub.restore.lock().holds(&peer.link.uid) {
+        let is_deciding = self.inputs.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
+        for (name, peer) in &self.inputs.peers {
+            if !self.inputs.hub.restore.lock().holds(&peer.link.uid) {
                 continue;
             }
             // It has left and joined again since its release.
-            if self.hub.restore.lock().released.contains(&peer.member.cluster.status.cluster_id) {
+            if self.inputs.hub.restore.lock().released.contains(&peer.member.cluster.status.cluster_id) {
                 harmless.push(peer);
                 continue;
             }
             let (found, is_empty) = {
                 let copies = peer.link.copies.lock();
                 (
-                    changes(&copies, &self.hub.restore.lock().fresh),
+                    changes(&copies, &self.inputs.hub.restore.lock().fresh),
                     copies.is_read() && copies.entries.values().all(|entry| entry.copy.is_none()),
                 )
             };
-            let is_planned = !is_deciding && self.dirty.namespaces.is_empty() && self.hub.inbox.lock().is_planned();
+            let is_planned =
+                !is_deciding && self.dirty.namespaces.is_empty() && self.inputs.hub.inbox.lock().is_planned();
             let only_keeps = found.iter().flatten().all(|(action, _)| *action == KEEP);
-            let is_harmless = is_empty || only_keeps && !self.keeps_copy_of_template(peer);
+            let is_harmless = is_empty || only_keeps && !self.inputs.keeps_copy_of_template(peer);
             match found.filter(|_| peer.member.is_reachable()) {
                 Some(_) if is_planned && is_harmless => {
                     let member_id = peer.member.cluster.status.cluster_id.clone();
-                    let mut restore = self.hub.restore.lock();
+                    let mut restore = self.inputs.hub.restore.lock();
                     restore.unconfirmed.insert(peer.link.uid.clone(), member_id);
                     // An empty one has nothing to roll back, and may have joined long after the restore.
                     if !is_empty {
-                        restore.provisional.insert(peer.link.uid.clone(), self.now() + restore::LATE_WRITES);
+                        restore.provisional.insert(peer.link.uid.clone(), self.inputs.now() + restore::LATE_WRITES);
                     }
                     harmless.push(peer);
                     continue;
@@ -129,7 +142,7 @@ impl Planner {
         if !listed.is_empty() {
             let uids: String = listed.iter().map(|peer| peer.link.uid.as_str()).collect();
             review.token = format!("{:012x}", stable_hash(&[&seed, &uids, &review.changes.join("\n")]) >> 16);
-            if self.confirmations.all().iter().any(|stored| text(stored, "/data/confirm") == review.token) {
+            if self.watches.confirmations.all().iter().any(|stored| text(stored, "/data/confirm") == review.token) {
                 harmless.append(&mut listed);
                 review = Review { held: review.unlisted.clone(), unlisted: review.unlisted, ..Review::default() };
             }
@@ -144,21 +157,11 @@ impl Planner {
         self.publish(&review);
     }
 
-    /// A kept copy is not compared with its template, and the next edit of its Placement could roll it back.
-    fn keeps_copy_of_template(&self, peer: &Peer) -> bool {
-        let kept: Vec<_> = {
-            let copies = peer.link.copies.lock();
-            let kept = copies.entries.iter().filter(|(_, it)| matches!(it.want, Want::Keep(_)) && it.copy.is_some());
-            kept.map(|(key, _)| key.clone()).collect()
-        };
-        kept.iter().any(|key| !key.is_namespace() && &*key.kind != DEFINITION && self.store.get(key).is_some())
-    }
-
     fn release_member(&self, peer: &Peer) {
         tracing::info!(cluster = %peer.link.name, "the restored hub manages the cluster again");
         let copies = &mut *peer.link.copies.lock();
         let revisions = copies.entries.values().filter_map(|entry| Some(entry.copy.as_ref()?.marks.seen_revision));
-        let mut restore = self.hub.restore.lock();
+        let mut restore = self.inputs.hub.restore.lock();
         restore.accepted = revisions.fold(restore.accepted, u64::max);
         let identities = [&peer.link.uid, &peer.member.cluster.status.cluster_id];
         restore.released.extend(identities.into_iter().filter(|id| !id.is_empty()).cloned());
@@ -171,15 +174,15 @@ impl Planner {
 
     fn publish(&mut self, review: &Review) {
         let object = {
-            let mut restore = self.hub.restore.lock();
-            restore.is_holding = self.peers.values().any(|peer| restore.holds(&peer.link.uid));
+            let mut restore = self.inputs.hub.restore.lock();
+            restore.is_holding = self.inputs.peers.values().any(|peer| restore.holds(&peer.link.uid));
             if !restore.is_holding {
                 restore.fresh.clear();
             }
-            restore.provisional.retain(|_, until| *until > self.now());
+            restore.provisional.retain(|_, until| *until > self.inputs.now());
             restore.object(review)
         };
-        if self.published_review.as_ref() == Some(&object) {
+        if self.persisted.review.as_ref() == Some(&object) {
             return;
         }
         if !review.token.is_empty() {
@@ -188,8 +191,8 @@ impl Planner {
                 "the hub was restored and changes nothing in these clusters; run quorate federation confirm-restore"
             );
         }
-        self.published_review = Some(object.clone());
-        let rest = self.hub.rest.clone();
+        self.persisted.review = Some(object.clone());
+        let rest = self.inputs.hub.rest.clone();
         let write = async move { settle(&rest, restore::store(&rest, &object).await).await };
         self.outbox.push(Slot::Review, write.boxed());
     }

@@ -9,7 +9,7 @@ use quorate_env::clock::Instant;
 
 use super::rollouts::Staging;
 use super::status::settle;
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::{Client, Error};
 use crate::placement::policy::PolicyName;
 use crate::placement::rollout::{Entry, Progress};
@@ -57,31 +57,12 @@ pub(super) async fn load(hub: &Client, progress: &Progress) -> Result<Staging, E
     Ok(staging)
 }
 
-impl Planner {
+impl Inputs {
     fn staged_templates(&self, namespace: &str, unit: &Unit) -> Vec<Arc<Template>> {
         let mut templates = self.store.templates(namespace);
         templates
             .retain(|it| unit.stages(it) && self.claimants(it).first().is_some_and(|winner| winner.name == unit.name));
         templates
-    }
-
-    /// Takes the first revision of each unit that has just got a rollout, before any later edit can reach a cluster.
-    pub(super) fn take_first_revisions(&mut self, namespace: &Arc<str>) {
-        let lacks = |(_, unit): &(&PolicyName, &Unit)| {
-            let is_valid = unit.policy.as_ref().is_some_and(|policy| policy.invalid.is_none());
-            is_valid
-                && unit.strategy(namespace).is_some()
-                && unit.progress().is_none()
-                && unit.staging.unsaved.is_none()
-        };
-        let units = self.units.get(namespace).into_iter().flatten().filter(lacks);
-        let taken: Vec<_> =
-            units.map(|(name, unit)| (name.clone(), self.take(unit, self.staged_templates(namespace, unit)))).collect();
-        for (name, unsaved) in taken {
-            if let Some(unit) = self.unit(namespace, &name) {
-                unit.staging.unsaved = Some(unsaved);
-            }
-        }
     }
 
     fn take(&self, unit: &Unit, templates: Vec<Arc<Template>>) -> Unsaved {
@@ -155,9 +136,31 @@ impl Planner {
         let is_due = now >= seen.last + QUIET && is_read && self.store.is_loaded() || now >= seen.first + DELAY_MAX;
         changed.take_if(|_| is_due).map(|changed| self.take(unit, changed.templates))
     }
+}
+
+impl Planner {
+    /// Takes the first revision of each unit that has just got a rollout, before any later edit can reach a cluster.
+    pub(super) fn take_first_revisions(&mut self, namespace: &Arc<str>) {
+        let lacks = |(_, unit): &(&PolicyName, &Unit)| {
+            let is_valid = unit.policy.as_ref().is_some_and(|policy| policy.invalid.is_none());
+            is_valid
+                && unit.strategy(namespace).is_some()
+                && unit.progress().is_none()
+                && unit.staging.unsaved.is_none()
+        };
+        let units = self.inputs.units.get(namespace).into_iter().flatten().filter(lacks);
+        let taken: Vec<_> = units
+            .map(|(name, unit)| (name.clone(), self.inputs.take(unit, self.inputs.staged_templates(namespace, unit))))
+            .collect();
+        for (name, unsaved) in taken {
+            if let Some(unit) = self.unit(namespace, &name) {
+                unit.staging.unsaved = Some(unsaved);
+            }
+        }
+    }
 
     pub(super) fn save_revision(&mut self, namespace: &Arc<str>, name: &PolicyName) {
-        let rest = self.hub.rest.clone();
+        let rest = self.inputs.hub.rest.clone();
         let Some(unit) = self.unit(namespace, name) else { return };
         let previous = unit.progress().and_then(|progress| unit.revision(progress.latest)).cloned();
         let Some(unsaved) = unit.staging.unsaved.as_mut().filter(|it| !it.is_writing && !it.is_stored) else { return };
@@ -171,7 +174,7 @@ impl Planner {
         }
         unsaved.is_writing = true;
         let (Entry { id, number, .. }, templates) = (unsaved.entry.clone(), unsaved.templates.clone());
-        self.stored_revisions.insert(id.clone(), parts.len());
+        self.persisted.revisions.insert(id.clone(), parts.len());
         let slot = Slot::Revision(id.clone(), Some((Arc::clone(namespace), name.clone())));
         let write = async move {
             let result = revision::store(&rest, &id, &parts).await;
@@ -187,7 +190,7 @@ impl Planner {
     pub(super) fn revision_written(&mut self, id: &str, owner: Option<(Arc<str>, PolicyName)>, written: &Written) {
         let Some((namespace, name)) = owner else {
             if matches!(written, Written::Done) {
-                self.stored_revisions.remove(id);
+                self.persisted.revisions.remove(id);
             }
             return;
         };
@@ -204,16 +207,17 @@ impl Planner {
     }
 
     pub(super) fn erase_revisions(&mut self) {
-        if self.stored_revisions.is_empty() || !self.undecodable.is_empty() {
+        if self.persisted.revisions.is_empty() || !self.persisted.undecodable.is_empty() {
             return;
         }
         let mut needed = BTreeSet::new();
-        for unit in self.units.values().flat_map(|units| units.values()) {
+        for unit in self.inputs.units.values().flat_map(|units| units.values()) {
             needed.extend(unit.progress().iter().flat_map(|progress| &progress.history).map(|entry| &entry.id));
             needed.extend(unit.staging.revisions.keys().chain(unit.staging.unsaved.iter().map(|it| &it.entry.id)));
         }
-        for (id, parts) in self.stored_revisions.iter().filter(|(id, _)| !needed.contains(id)) {
-            let (rest, id, parts, slot) = (self.hub.rest.clone(), id.clone(), *parts, Slot::Revision(id.clone(), None));
+        for (id, parts) in self.persisted.revisions.iter().filter(|(id, _)| !needed.contains(id)) {
+            let (rest, id, parts, slot) =
+                (self.inputs.hub.rest.clone(), id.clone(), *parts, Slot::Revision(id.clone(), None));
             self.outbox
                 .push(slot, async move { settle(&rest, revision::erase(&rest, &id, parts).await).await }.boxed());
         }

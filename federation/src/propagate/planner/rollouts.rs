@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::health::{Health, Proven};
 use super::revisions::{Changed, Unsaved};
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::Decision;
@@ -140,50 +140,7 @@ impl Unit {
     }
 }
 
-impl Planner {
-    /// Call it after planning: a copy's health counts only once its target is that of the stored decision.
-    pub(super) fn tend_rollouts(&mut self) {
-        let mut due = Vec::new();
-        for (namespace, units) in self.units.iter().filter(|(it, _)| !self.dirty.namespaces.contains(*it)) {
-            for (name, unit) in units.iter().filter(|(_, unit)| unit.strategy(namespace).is_some()) {
-                let Staging { is_current, changed, unsaved, proposed, .. } = &unit.staging;
-                let is_complete = unit.progress().is_some_and(|progress| progress.phase == Phase::Complete);
-                let is_idle = *is_current && is_complete && changed.is_none() && unsaved.is_none();
-                if !is_idle && !unit.writing && proposed.is_none() && unit.settled().is_some() {
-                    due.push((Arc::clone(namespace), name.clone()));
-                }
-            }
-        }
-        for (namespace, name) in due {
-            let note = self.units[&namespace][&name].rollout_note(&namespace);
-            self.revise(&namespace, &name);
-            self.save_revision(&namespace, &name);
-            self.advance_rollout(&namespace, &name);
-            if note != self.units[&namespace][&name].rollout_note(&namespace) {
-                self.dirty.reports.insert(namespace);
-            }
-        }
-        self.erase_revisions();
-    }
-
-    fn revise(&mut self, namespace: &str, name: &PolicyName) {
-        let Some(Unit { staging, decision, .. }) = self.unit(namespace, name) else { return };
-        let was_current = std::mem::replace(&mut staging.is_current, true);
-        // A revision that cannot be stored makes way for one of the corrected namespace.
-        if !was_current && staging.obstacle.is_some() && decision.as_ref().is_some_and(|it| it.rollout.is_some()) {
-            staging.unsaved = None;
-        }
-        if staging.unsaved.is_some() || was_current && staging.changed.is_none() {
-            return;
-        }
-        let mut changed = staging.changed.take();
-        let unsaved = self.follow_templates(namespace, &self.units[namespace][name], &mut changed);
-        if let Some(Unit { staging, .. }) = self.unit(namespace, name) {
-            staging.obstacle.take_if(|_| changed.is_none() && unsaved.is_none());
-            (staging.changed, staging.unsaved) = (changed, unsaved);
-        }
-    }
-
+impl Inputs {
     fn sites(&self, strategy: &Strategy, policy: &Policy, record: &Record) -> Vec<Site<'_>> {
         let (spec, is_everywhere) = (&policy.spec, policy.spec.count().is_none());
         let is_displaced = |cluster: &Candidate| {
@@ -201,16 +158,62 @@ impl Planner {
                 .position(|it| it.clusters.matches(name, &peer.member.cluster.metadata.labels)),
             is_placed: involved.contains(&**name),
             is_reachable: peer.member.reach != crate::members::Reach::Unreachable,
-            is_displaced: !involved.contains(&**name) && self.fleet.clusters.get(&**name).is_some_and(is_displaced),
+            is_displaced: !involved.contains(&**name)
+                && self.fleets.all.clusters.get(&**name).is_some_and(is_displaced),
         });
         sites.collect()
+    }
+}
+
+impl Planner {
+    /// Call it after planning: a copy's health counts only once its target is that of the stored decision.
+    pub(super) fn tend_rollouts(&mut self) {
+        let mut due = Vec::new();
+        for (namespace, units) in self.inputs.units.iter().filter(|(it, _)| !self.dirty.namespaces.contains(*it)) {
+            for (name, unit) in units.iter().filter(|(_, unit)| unit.strategy(namespace).is_some()) {
+                let Staging { is_current, changed, unsaved, proposed, .. } = &unit.staging;
+                let is_complete = unit.progress().is_some_and(|progress| progress.phase == Phase::Complete);
+                let is_idle = *is_current && is_complete && changed.is_none() && unsaved.is_none();
+                if !is_idle && !unit.writing && proposed.is_none() && unit.settled().is_some() {
+                    due.push((Arc::clone(namespace), name.clone()));
+                }
+            }
+        }
+        for (namespace, name) in due {
+            let note = self.inputs.units[&namespace][&name].rollout_note(&namespace);
+            self.revise(&namespace, &name);
+            self.save_revision(&namespace, &name);
+            self.advance_rollout(&namespace, &name);
+            if note != self.inputs.units[&namespace][&name].rollout_note(&namespace) {
+                self.dirty.reports.insert(namespace);
+            }
+        }
+        self.erase_revisions();
+    }
+
+    fn revise(&mut self, namespace: &str, name: &PolicyName) {
+        let Some(Unit { staging, decision, .. }) = self.unit(namespace, name) else { return };
+        let was_current = std::mem::replace(&mut staging.is_current, true);
+        // A revision that cannot be stored makes way for one of the corrected namespace.
+        if !was_current && staging.obstacle.is_some() && decision.as_ref().is_some_and(|it| it.rollout.is_some()) {
+            staging.unsaved = None;
+        }
+        if staging.unsaved.is_some() || was_current && staging.changed.is_none() {
+            return;
+        }
+        let mut changed = staging.changed.take();
+        let unsaved = self.inputs.follow_templates(namespace, &self.inputs.units[namespace][name], &mut changed);
+        if let Some(Unit { staging, .. }) = self.unit(namespace, name) {
+            staging.obstacle.take_if(|_| changed.is_none() && unsaved.is_none());
+            (staging.changed, staging.unsaved) = (changed, unsaved);
+        }
     }
 
     fn advance_rollout(&mut self, namespace: &Arc<str>, name: &PolicyName) {
         let Some(mut watch) = self.unit(namespace, name).map(|unit| std::mem::take(&mut unit.staging.watch)) else {
             return;
         };
-        let unit = &self.units[namespace][name];
+        let unit = &self.inputs.units[namespace][name];
         let (Some(strategy), Some((policy, record))) = (unit.strategy(namespace), unit.settled()) else { return };
         let mut next = record.rollout.clone().unwrap_or_default();
         let begun = unit.staging.unsaved.as_ref().filter(|unsaved| unsaved.is_stored);
@@ -225,9 +228,10 @@ impl Planner {
         } else {
             self.observe(namespace, unit, strategy, &next, &mut watch)
         };
-        let (sites, policy) = (self.sites(strategy, policy, record), self.policy_object(name).unwrap_or_default());
+        let (sites, policy) =
+            (self.inputs.sites(strategy, policy, record), self.inputs.policies.object(name).unwrap_or_default());
         let approval = policy["metadata"]["annotations"][format!("{APPROVAL_PREFIX}{namespace}")].as_str();
-        let untested = next.is_under_way().then(|| self.untested(namespace, unit, &next)).flatten();
+        let untested = next.is_under_way().then(|| self.inputs.untested(namespace, unit, &next)).flatten();
         next.step(strategy, &sites, Evidence { verdict, approval: approval.unwrap_or_default(), untested });
         let is_placed = |object: &String| record.stateful.contains(object) || record.owners.contains(object);
         next.stateful.retain(|object| {
@@ -263,7 +267,7 @@ impl Planner {
         watch.check.take_if(|(behaviour, _)| !Arc::ptr_eq(behaviour, &unit.behaviour));
         let stage = &progress.stage;
         watch.failing.clear();
-        watch.problem = match self.health(namespace, unit, progress, &mut watch.proven) {
+        watch.problem = match self.inputs.health(namespace, unit, progress, &mut watch.proven) {
             Health::Unknown => {
                 watch.timer.interrupt();
                 return Verdict::Unhealthy;
@@ -273,12 +277,12 @@ impl Planner {
                 Some(problem)
             }
             Health::Healthy => strategy.stage(stage).and_then(|stage| stage.check.as_ref()).and_then(|check| {
-                let (env, members) = (self.hub.rest.env(), &progress.members);
+                let (env, members) = (self.inputs.hub.rest.env(), &progress.members);
                 let start =
                     || (Arc::clone(&unit.behaviour), Running::start(check, members, &self.fetch, env, &self.scope));
                 watch.check.get_or_insert_with(start).1.problem()
             }),
         };
-        watch.timer.observe(self.now(), watch.problem.as_deref(), strategy.soak(stage), strategy.deadline(stage))
+        watch.timer.observe(self.inputs.now(), watch.problem.as_deref(), strategy.soak(stage), strategy.deadline(stage))
     }
 }

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use quorate_env::Backoff;
 use serde_json::{Value, json};
 
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::{Client, Severity, record_event};
 use crate::placement::DECISIONS;
 use crate::placement::behaviour::RELEASE_SCOPES;
@@ -26,65 +26,7 @@ fn counts_nodes(namespace: &str, unit: &Unit) -> bool {
     unit.behaviour.lost_without_nodes && fails_over && !namespace.is_empty()
 }
 
-impl Planner {
-    pub(super) fn schedule(&mut self, namespace: &Arc<str>) {
-        let covering = self.covering(namespace);
-        let units = self.units.entry(Arc::clone(namespace)).or_default();
-        for unit in units.values_mut() {
-            unit.policy = None;
-        }
-        for policy in covering {
-            let new = || Unit { name: decision::name(&policy.name, namespace).into(), ..Unit::default() };
-            let unit = units.entry(policy.name.clone()).or_insert_with(new);
-            unit.behaviour = self.behaviours.get(&policy.name).cloned().unwrap_or_default();
-            unit.policy = Some(policy);
-        }
-        for (name, unit) in units.iter_mut() {
-            let recorded = unit.decision.as_ref().is_some_and(|record| record.orphan);
-            unit.orphans = self.safeguards.get(name).map_or(unit.orphans || recorded, |it| it.orphan);
-            unit.is_ending = self.safeguards.get(name).is_some_and(|it| it.is_blocked);
-            if self.undecodable.contains(&*unit.name) {
-                let message =
-                    format!("the hub cannot decode PlacementDecision {}; delete it to decide anew", unit.name);
-                unit.notes = vec![Note::new("Invalid", message)];
-            }
-        }
-        self.dirty_policy_statuses.extend(units.keys().cloned());
-        units.retain(|_, unit| unit.policy.is_some() || unit.decision.is_some() || unit.writing);
-        let is_idle = |unit: &Unit| !unit.writing && !self.undecodable.contains(&*unit.name);
-        let idle: Vec<_> = units.iter().filter(|(_, unit)| is_idle(unit)).map(|(name, _)| name.clone()).collect();
-        if units.is_empty() {
-            self.units.remove(namespace);
-        }
-        for name in idle {
-            let Some((next, notes)) = self.next_decision(namespace, &self.units[namespace][&name]) else { continue };
-            let policy = self.policy_object(&name);
-            let rest = self.hub.rest.clone();
-            let Some(unit) = self.unit(namespace, &name) else { continue };
-            (unit.notes, unit.staging.proposed) = (notes, None);
-            unit.trim_staging(namespace);
-            let is_limited = !std::mem::take(&mut unit.proposed_limits).is_empty();
-            if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
-                continue;
-            }
-            (unit.writing, unit.missing) = (true, false);
-            // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
-            let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
-            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved || is_limited));
-            self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
-        }
-    }
-
-    /// Lets a policy decide again once its undecodable decision is gone.
-    pub(super) fn forget_undecodable(&mut self) {
-        let Some(decisions) = self.decisions.as_ref().filter(|decisions| decisions.is_synced()) else { return };
-        let before = self.undecodable.len();
-        self.undecodable.retain(|name| decisions.get("", name).is_some());
-        if self.undecodable.len() < before {
-            self.dirty_all_namespaces();
-        }
-    }
-
+impl Inputs {
     fn covering(&self, namespace: &str) -> Vec<Arc<Policy>> {
         let object = self.store.get(&ObjectKey::of_namespace(namespace));
         let is_shared = RELEASE_SCOPES.contains(&namespace);
@@ -92,19 +34,21 @@ impl Planner {
             return Vec::new();
         }
         let of = |scope: String| {
-            let from = self.policies.range(PolicyName { namespace: scope.clone(), name: String::new() }..);
+            let from = self.policies.parsed.range(PolicyName { namespace: scope.clone(), name: String::new() }..);
             from.take_while(move |(name, _)| name.namespace == scope).map(|(_, policy)| policy)
         };
         let mut candidates: Vec<_> = of(String::new()).collect();
         if is_shared {
-            candidates = self.policies.values().collect();
+            candidates = self.policies.parsed.values().collect();
         } else {
             candidates.extend(of(namespace.to_owned()));
         }
         let follows_releases = |policy: &Policy| {
             let is_placing = policy.name.namespace.is_empty()
                 || self.store.get(&ObjectKey::of_namespace(&policy.name.namespace)).is_some();
-            is_shared && is_placing && self.behaviours.get(&policy.name).is_some_and(|it| it.allow_cluster_objects)
+            is_shared
+                && is_placing
+                && self.policies.behaviours.get(&policy.name).is_some_and(|it| it.allow_cluster_objects)
         };
         let covers = |policy: &&Arc<Policy>| match policy.invalid {
             Some(_) => self.units.get(namespace).is_some_and(|units| units.contains_key(&policy.name)),
@@ -129,7 +73,10 @@ impl Planner {
             Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
             Some(policy) => self.advance(policy, previous, unit),
         };
-        unit.carry_rollout(&mut record, if counts_nodes(namespace, unit) { &self.serving_fleet } else { &self.fleet });
+        unit.carry_rollout(
+            &mut record,
+            if counts_nodes(namespace, unit) { &self.fleets.serving } else { &self.fleets.all },
+        );
         record.orphan = unit.orphans;
         record.moving =
             record.divided && (unit.moving.is_some() || unit.decision.is_some() && previous.moves_to(&record));
@@ -160,9 +107,9 @@ impl Planner {
         let (namespace, behaviour) = (&previous.namespace, &unit.behaviour);
         let (stateful, owners) = self.find_data(namespace, unit);
         // If no cluster has nodes, the copies wait for them in the members.
-        let serving = counts_nodes(namespace, unit).then(|| previous.advance(policy, &self.serving_fleet, &stateful));
+        let serving = counts_nodes(namespace, unit).then(|| previous.advance(policy, &self.fleets.serving, &stateful));
         let serving = serving.filter(|(_, notes)| notes.iter().all(|note| note.reason != "NoCluster"));
-        let (mut record, notes) = serving.unwrap_or_else(|| previous.advance(policy, &self.fleet, &stateful));
+        let (mut record, notes) = serving.unwrap_or_else(|| previous.advance(policy, &self.fleets.all, &stateful));
         record.owners = owners;
         if record.divided && behaviour.has_dependents_follow() {
             record.assign_ordinal_blocks();
@@ -178,9 +125,71 @@ impl Planner {
         });
         (record, notes)
     }
+}
+
+impl Planner {
+    pub(super) fn schedule(&mut self, namespace: &Arc<str>) {
+        let covering = self.inputs.covering(namespace);
+        let units = self.inputs.units.entry(Arc::clone(namespace)).or_default();
+        for unit in units.values_mut() {
+            unit.policy = None;
+        }
+        for policy in covering {
+            let new = || Unit { name: decision::name(&policy.name, namespace).into(), ..Unit::default() };
+            let unit = units.entry(policy.name.clone()).or_insert_with(new);
+            unit.behaviour = self.inputs.policies.behaviours.get(&policy.name).cloned().unwrap_or_default();
+            unit.policy = Some(policy);
+        }
+        for (name, unit) in units.iter_mut() {
+            let recorded = unit.decision.as_ref().is_some_and(|record| record.orphan);
+            unit.orphans = self.inputs.policies.safeguards.get(name).map_or(unit.orphans || recorded, |it| it.orphan);
+            unit.is_ending = self.inputs.policies.safeguards.get(name).is_some_and(|it| it.is_blocked);
+            if self.persisted.undecodable.contains(&*unit.name) {
+                let message =
+                    format!("the hub cannot decode PlacementDecision {}; delete it to decide anew", unit.name);
+                unit.notes = vec![Note::new("Invalid", message)];
+            }
+        }
+        self.dirty.policy_statuses.extend(units.keys().cloned());
+        units.retain(|_, unit| unit.policy.is_some() || unit.decision.is_some() || unit.writing);
+        let is_idle = |unit: &Unit| !unit.writing && !self.persisted.undecodable.contains(&*unit.name);
+        let idle: Vec<_> = units.iter().filter(|(_, unit)| is_idle(unit)).map(|(name, _)| name.clone()).collect();
+        if units.is_empty() {
+            self.inputs.units.remove(namespace);
+        }
+        for name in idle {
+            let Some((next, notes)) = self.inputs.next_decision(namespace, &self.inputs.units[namespace][&name]) else {
+                continue;
+            };
+            let policy = self.inputs.policies.object(&name);
+            let rest = self.inputs.hub.rest.clone();
+            let Some(unit) = self.unit(namespace, &name) else { continue };
+            (unit.notes, unit.staging.proposed) = (notes, None);
+            unit.trim_staging(namespace);
+            let is_limited = !std::mem::take(&mut unit.proposed_limits).is_empty();
+            if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
+                continue;
+            }
+            (unit.writing, unit.missing) = (true, false);
+            // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
+            let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
+            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved || is_limited));
+            self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
+        }
+    }
+
+    /// Lets a policy decide again once its undecodable decision is gone.
+    pub(super) fn forget_undecodable(&mut self) {
+        let Some(decisions) = self.watches.decisions.as_ref().filter(|decisions| decisions.is_synced()) else { return };
+        let before = self.persisted.undecodable.len();
+        self.persisted.undecodable.retain(|name| decisions.get("", name).is_some());
+        if self.persisted.undecodable.len() < before {
+            self.dirty_all_namespaces();
+        }
+    }
 
     pub(super) fn decision_written(&mut self, namespace: Arc<str>, policy: &PolicyName, written: Written) {
-        let now = self.now();
+        let now = self.inputs.now();
         let Some(unit) = self.unit(&namespace, policy) else { return };
         unit.writing = false;
         if let Written::Stored(stored, generation) = written {

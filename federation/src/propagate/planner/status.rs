@@ -7,7 +7,7 @@ use futures::FutureExt;
 use quorate_api::patch::merge::diff;
 use serde_json::{Value, json};
 
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::client::{Client, Error, Resource, Severity, items, record_event, text};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::DECISIONS;
@@ -28,93 +28,11 @@ const EXPECTED: [&str; 6] =
     ["Pending", "DeletionPending", "NotReady", "RolloutPending", "RollingOut", "AwaitingApproval"];
 const RETRY: Duration = Duration::from_millis(500);
 
-impl Planner {
-    pub(super) fn write_statuses(&mut self) {
-        for key in std::mem::take(&mut self.dirty.statuses) {
-            self.merge_status(key);
-        }
-        for namespace in std::mem::take(&mut self.dirty.reports) {
-            if self.review_mistakes(&namespace) {
-                // A ClusterPlacement's mistake can concern its other namespaces too.
-                let is_wide = self.units[&namespace].keys().any(|name| name.namespace != *namespace);
-                self.dirty.reports.extend(self.units.keys().filter(|_| is_wide).cloned());
-                self.dirty.namespaces.insert(Arc::clone(&namespace));
-            }
-            self.replan_budgets(&namespace);
-            self.replan_quotas(&namespace);
-            self.replan_autoscalers(&namespace);
-            self.replan_releases(&namespace);
-            let names: Vec<_> =
-                self.units.get(&namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
-            for name in names {
-                self.report_unit(&namespace, name);
-            }
-        }
-        for name in std::mem::take(&mut self.dirty_policy_statuses) {
-            self.report_policy(name);
-        }
-    }
-
-    fn merge_status(&mut self, key: ObjectKey) {
-        let Some(stored) = self.store.get(&key).filter(|stored| stored.template.kind.merges_status) else { return };
-        let template = stored.template;
-        let winner = self.claimants(&template).first().copied();
-        if winner.is_some_and(|unit| unit.settled().is_none()) {
-            return;
-        }
-        let dividing = winner.filter(|unit| unit.decision.as_ref().is_some_and(|record| record.divided));
-        let is_everywhere = winner.is_none_or(|unit| !unit.is_introducing(&template));
-        let status = {
-            let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
-            let (mut parts, mut unplaced) = (Vec::new(), 0);
-            for (name, peer, copies) in &locked {
-                let Some(entry) = copies.entries.get(&key) else { continue };
-                let Some(target) = entry.target() else { continue };
-                let mut part = report::part(name, entry, peer.member.is_reachable());
-                // The watch may have delivered a template that is not planned.
-                part.current &= target.template == template && is_everywhere;
-                unplaced = target.unplaced;
-                parts.push(part);
-            }
-            if dividing.is_some() && &*key.kind == kinds::CLAIM {
-                drop_unused_claims(&mut parts);
-            }
-            let mut status = merge(&template, &stored.status, &parts, unplaced.into());
-            if dividing.is_some_and(|unit| unit.behaviour.has_dependents_follow()) {
-                limit_to_existing(&mut status, &parts);
-            }
-            status
-        };
-        if is_same(&status, &stored.status) {
-            return;
-        }
-        let changes = diff(&stored.status, &status);
-        let patch = json!({ "metadata": { "resourceVersion": stored.resource_version }, "status": changes });
-        let (rest, path) = (self.hub.rest.clone(), format!("{}/status", template.kind.path(&key)));
-        let write = async move {
-            let result = async {
-                if let Some((replica_set, ready)) = summary_replica_set(&template, &status) {
-                    write_summary(&rest, &template.key.namespace, &replica_set, ready).await?;
-                }
-                rest.patch(&path, &patch).await
-            };
-            match result.await {
-                // The watch brings the newer object, and with it another attempt.
-                Err(error) if error.is_conflict() || error.is_not_found() => Written::Done,
-                Err(error) if error.code() == Some(422) => {
-                    tracing::warn!(%error, path, "the hub refused a merged status");
-                    Written::Done
-                }
-                result => settle(&rest, result).await,
-            }
-        };
-        self.outbox.push(Slot::Status(key), write.boxed());
-    }
-
+impl Inputs {
     fn build_report(&self, namespace: &str, name: &PolicyName, unit: &Unit, awaited: &str) -> Report {
         let mut report =
             Report { observed_generation: unit.generation, notes: unit.notes.clone(), ..Report::default() };
-        let lost = within(&self.conflicts, namespace).filter(|(_, (_, losers))| losers.contains(name));
+        let lost = within(&self.index.conflicts, namespace).filter(|(_, (_, losers))| losers.contains(name));
         let lost: Vec<_> = lost.map(|(key, (winner, _))| format!("{key} belongs to the older {winner}")).collect();
         if !lost.is_empty() {
             let message = format!("{}; narrow spec.resources or set spec.priority", listed(lost, ", "));
@@ -213,15 +131,104 @@ impl Planner {
         }
         notes
     }
+}
+
+impl Planner {
+    pub(super) fn write_statuses(&mut self) {
+        for key in std::mem::take(&mut self.dirty.statuses) {
+            self.merge_status(key);
+        }
+        for namespace in std::mem::take(&mut self.dirty.reports) {
+            if self.review_mistakes(&namespace) {
+                // A ClusterPlacement's mistake can concern its other namespaces too.
+                let is_wide = self.inputs.units[&namespace].keys().any(|name| name.namespace != *namespace);
+                self.dirty.reports.extend(self.inputs.units.keys().filter(|_| is_wide).cloned());
+                self.dirty.namespaces.insert(Arc::clone(&namespace));
+            }
+            self.replan_budgets(&namespace);
+            self.replan_quotas(&namespace);
+            self.replan_autoscalers(&namespace);
+            self.replan_releases(&namespace);
+            let names: Vec<_> =
+                self.inputs.units.get(&namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
+            for name in names {
+                self.report_unit(&namespace, name);
+            }
+        }
+        for name in std::mem::take(&mut self.dirty.policy_statuses) {
+            self.report_policy(name);
+        }
+    }
+
+    fn merge_status(&mut self, key: ObjectKey) {
+        let Some(stored) = self.inputs.store.get(&key).filter(|stored| stored.template.kind.merges_status) else {
+            return;
+        };
+        let template = stored.template;
+        let winner = self.inputs.claimants(&template).first().copied();
+        if winner.is_some_and(|unit| unit.settled().is_none()) {
+            return;
+        }
+        let dividing = winner.filter(|unit| unit.decision.as_ref().is_some_and(|record| record.divided));
+        let is_everywhere = winner.is_none_or(|unit| !unit.is_introducing(&template));
+        let status = {
+            let locked: Vec<_> =
+                self.inputs.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
+            let (mut parts, mut unplaced) = (Vec::new(), 0);
+            for (name, peer, copies) in &locked {
+                let Some(entry) = copies.entries.get(&key) else { continue };
+                let Some(target) = entry.target() else { continue };
+                let mut part = report::part(name, entry, peer.member.is_reachable());
+                // The watch may have delivered a template that is not planned.
+                part.current &= target.template == template && is_everywhere;
+                unplaced = target.unplaced;
+                parts.push(part);
+            }
+            if dividing.is_some() && &*key.kind == kinds::CLAIM {
+                drop_unused_claims(&mut parts);
+            }
+            let mut status = merge(&template, &stored.status, &parts, unplaced.into());
+            if dividing.is_some_and(|unit| unit.behaviour.has_dependents_follow()) {
+                limit_to_existing(&mut status, &parts);
+            }
+            status
+        };
+        if is_same(&status, &stored.status) {
+            return;
+        }
+        let changes = diff(&stored.status, &status);
+        let patch = json!({ "metadata": { "resourceVersion": stored.resource_version }, "status": changes });
+        let (rest, path) = (self.inputs.hub.rest.clone(), format!("{}/status", template.kind.path(&key)));
+        let write = async move {
+            let result = async {
+                if let Some((replica_set, ready)) = summary_replica_set(&template, &status) {
+                    write_summary(&rest, &template.key.namespace, &replica_set, ready).await?;
+                }
+                rest.patch(&path, &patch).await
+            };
+            match result.await {
+                // The watch brings the newer object, and with it another attempt.
+                Err(error) if error.is_conflict() || error.is_not_found() => Written::Done,
+                Err(error) if error.code() == Some(422) => {
+                    tracing::warn!(%error, path, "the hub refused a merged status");
+                    Written::Done
+                }
+                result => settle(&rest, result).await,
+            }
+        };
+        self.outbox.push(Slot::Status(key), write.boxed());
+    }
 
     fn report_unit(&mut self, namespace: &Arc<str>, name: PolicyName) {
         let awaited = self.advance_move(namespace, &name);
-        let unit = &self.units[namespace][&name];
-        let report = self.build_report(namespace, &name, unit, &awaited);
+        let unit = &self.inputs.units[namespace][&name];
+        let report = self.inputs.build_report(namespace, &name, unit, &awaited);
         let former = unit.decision.iter().flat_map(|decision| &decision.former);
         let vacated = unit.policy.as_ref().is_none_or(|policy| policy.invalid.is_none())
-            && former.filter_map(|cluster| self.peers.get(cluster)).any(|peer| peer.is_vacated(namespace, &unit.name));
-        let rest = self.hub.rest.clone();
+            && former
+                .filter_map(|cluster| self.inputs.peers.get(cluster))
+                .any(|peer| peer.is_vacated(namespace, &unit.name));
+        let rest = self.inputs.hub.rest.clone();
         let Some(unit) = self.unit(namespace, &name) else { return };
         let reschedule = !unit.writing && vacated;
         if unit.report != report || !unit.reported {
@@ -236,7 +243,7 @@ impl Planner {
                 let write = async move { settle(&rest, rest.apply(&path, FIELD_MANAGER, &object).await).await };
                 self.outbox.push(Slot::DecisionStatus(Arc::clone(namespace), name.clone()), write.boxed());
             }
-            self.dirty_policy_statuses.insert(name);
+            self.dirty.policy_statuses.insert(name);
         }
         if reschedule {
             self.dirty.namespaces.insert(Arc::clone(namespace));
@@ -244,22 +251,27 @@ impl Planner {
     }
 
     fn report_policy(&mut self, name: PolicyName) {
-        let (Some(policy), Some(object)) = (self.policies.get(&name), self.policy_object(&name)) else { return };
+        let (Some(policy), Some(object)) = (self.inputs.policies.parsed.get(&name), self.inputs.policies.object(&name))
+        else {
+            return;
+        };
         let namespaces: Vec<_> = match name.namespace.as_str() {
-            "" => self.units.iter().collect(),
-            namespace => {
-                [namespace].into_iter().chain(RELEASE_SCOPES).filter_map(|it| self.units.get_key_value(it)).collect()
-            }
+            "" => self.inputs.units.iter().collect(),
+            namespace => [namespace]
+                .into_iter()
+                .chain(RELEASE_SCOPES)
+                .filter_map(|it| self.inputs.units.get_key_value(it))
+                .collect(),
         };
         let reports =
             namespaces.into_iter().filter_map(|(namespace, units)| Some((&**namespace, &units.get(&name)?.report)));
         let reports: Vec<_> = reports.collect();
         // The write's end asks again. Until then the generation is not observed.
-        if self.units.values().any(|units| units.get(&name).is_some_and(|unit| unit.writing)) {
+        if self.inputs.units.values().any(|units| units.get(&name).is_some_and(|unit| unit.writing)) {
             return;
         }
-        let previous = self.policy_statuses.get(&name).unwrap_or(&object["status"]);
-        let rest = self.hub.rest.clone();
+        let previous = self.persisted.policy_statuses.get(&name).unwrap_or(&object["status"]);
+        let rest = self.inputs.hub.rest.clone();
         let status = report::policy_status(policy, &reports, previous, &rest.now());
         if status == *previous {
             return;
@@ -272,7 +284,7 @@ impl Planner {
             items(&status, "/conditions").iter().filter(is_problem).filter(is_new).cloned().collect();
         let path = format!("{}/status", name.resource().path(&name.namespace, &name.name));
         let patch = json!({ "status": status });
-        self.policy_statuses.insert(name.clone(), status);
+        self.persisted.policy_statuses.insert(name.clone(), status);
         let write = async move {
             for warning in warnings {
                 record_event(&rest, &object, Severity::Warning, text(&warning, "/reason"), text(&warning, "/message"))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::leftover::Subject;
 use super::versions::Wanted;
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::defaults::Defaulted;
@@ -41,26 +41,7 @@ fn dependency(template: &Arc<Template>, decision: &Arc<str>, adopt: bool) -> Tar
     }
 }
 
-impl Planner {
-    pub(super) fn dirty_objects_of(&mut self, namespace: &str) {
-        let objects = &mut self.dirty.objects;
-        objects.extend(self.store.templates(namespace).iter().map(|template| template.key.clone()));
-        let units = self.units.get(namespace).into_iter().flat_map(BTreeMap::values);
-        for revision in units.flat_map(|unit| unit.staging.revisions.values()) {
-            objects.extend(revision.objects.keys().map(|object| key_of(namespace, object)));
-        }
-        let mut last = Vec::new();
-        for peer in self.peers.values() {
-            let copies = peer.link.copies.lock();
-            let keys = || within(&copies.entries, namespace).map(|(key, _)| key);
-            // Most members have the same keys, and comparing them costs far less than inserting them.
-            if !keys().eq(&last) {
-                last = keys().cloned().collect();
-                objects.extend(last.iter().cloned());
-            }
-        }
-    }
-
+impl Inputs {
     pub(super) fn units_of(&self, namespace: &str) -> impl Iterator<Item = &Unit> {
         self.units.get(namespace).into_iter().flat_map(BTreeMap::values)
     }
@@ -88,128 +69,6 @@ impl Planner {
         units
     }
 
-    pub(super) fn plan_object(&mut self, key: &ObjectKey) {
-        // Read on both sides of the template, which the watch may withhold or release at any moment.
-        let was_withheld = self.store.is_withheld(key);
-        let (template, defaulted) = self.store.get(key).map(|stored| (stored.template, stored.defaulted)).unzip();
-        let withheld = template.is_none() && (was_withheld || self.store.is_withheld(key));
-        if let Some(template) = &template {
-            self.notice_takeover(template);
-        }
-        let claimants = template.as_ref().filter(|_| !key.is_namespace()).map(|template| self.claimants(template));
-        let claimants = claimants.unwrap_or_default();
-        let (winner, exists) = (claimants.first().copied(), template.is_some() || withheld);
-        // An object with data gets copies only once a stored decision has considered where that data is.
-        let is_stateful = winner.is_some() && template.as_ref().is_some_and(|template| self.is_stateful(template));
-        let is_recorded = |(_, record): (_, &Record)| record.stateful.contains(&key.to_string());
-        let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
-        let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
-        let is_handing_over = template.as_ref().is_some_and(|template| self.replicas_to_take_over(template).is_some());
-        let placer = winner.or_else(|| self.former_claimant(key));
-        let held = is_new
-            || is_handing_over
-            || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
-        let defaulted =
-            defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
-        let wanted = placer
-            .and_then(|unit| self.staged(key, winner.and(template.as_ref()), &defaulted, unit))
-            .unwrap_or_else(|| {
-                let targets = template.as_ref().map(|it| self.targets(it, &defaulted, winner)).unwrap_or_default();
-                Wanted { targets, ..Wanted::default() }
-            });
-        let definition = self.kind_of(key).and_then(|kind| kind.definition.clone());
-        let definition = template.as_ref().map_or(definition, |template| template.kind.definition.clone());
-        let placed = wanted.targets.iter().filter(|_| definition.is_some());
-        let placed: Vec<_> = placed.map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
-        let is_custom = self.kind_of(key).is_some_and(|kind| kind.definition.is_some());
-        let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
-        let concerns_neighbours = self.tell_members(&subject, Some(wanted).filter(|_| !held));
-
-        let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
-        self.note_conflict(key, &policies);
-        self.index_release(key, template.as_deref(), !policies.is_empty());
-        if let Some(definition) = definition.filter(|_| template.is_some() || !placed.is_empty()) {
-            self.need(&definition, placed);
-        }
-        let lists = |unit: &Unit| {
-            let record = unit.settled().filter(|_| !unit.writing).map(|(_, record)| record);
-            record.is_some_and(|it| it.pinned.contains_key(&key.to_string()) || it.stateful.contains(&key.to_string()))
-        };
-        if needs_decision || template.is_none() && self.units_of(&key.namespace).any(lists) {
-            self.dirty.namespaces.insert(Arc::clone(&key.namespace));
-        }
-        // In this round, before a move can end and take them away.
-        if concerns_neighbours {
-            self.dirty_objects_of(&key.namespace);
-        }
-    }
-
-    /// Without `wanted` the copies stay as they are. Returns whether that concerns the other objects of the namespace.
-    fn tell_members(&self, subject: &Subject<'_>, mut wanted: Option<Wanted>) -> bool {
-        let key = subject.key;
-        let follower = subject.winner.filter(|unit| unit.follows_releases(&key.namespace));
-        let release = follower.and(subject.template).and_then(|template| self.release_of(template));
-        let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
-        for (name, peer) in &self.peers {
-            let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
-            if peer.is_purging() {
-                let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
-                link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
-            } else if let Some(wanted) = wanted.as_mut().filter(|wanted| !wanted.untouched.contains(name)) {
-                let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
-                let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));
-                let is_deferred = wanted.deferred.contains(name);
-                let leftover: Otherwise<'_> = &|copy, neighbours| match self.leftover(subject, copy, neighbours) {
-                    Want::Leave(_) if is_deferred => Want::Keep(Kept::Staged),
-                    Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
-                    want => want,
-                };
-                concerns_neighbours |= link.want(key, wanted.targets.remove(name), is_reachable, leftover);
-            }
-        }
-        concerns_neighbours
-    }
-
-    /// `policies` claim the object, the winner first.
-    fn note_conflict(&mut self, key: &ObjectKey, policies: &[Arc<Policy>]) {
-        self.conflicts.remove(key);
-        if let [first, others @ ..] = policies {
-            let tied = others.iter().filter(|other| other.spec.priority == first.spec.priority);
-            let losers: Vec<_> = tied.map(|other| other.name.clone()).collect();
-            if !losers.is_empty() {
-                self.conflicts.insert(key.clone(), (first.name.clone(), losers));
-            }
-        }
-    }
-
-    /// Sends a definition to these clusters, each on behalf of a decision.
-    pub(super) fn need(&mut self, definition: &Arc<str>, clusters: Vec<(String, Arc<str>)>) {
-        let needed = self.needed.entry(Arc::clone(definition)).or_default();
-        for (cluster, decision) in clusters {
-            needed.entry(cluster).or_insert_with(|| {
-                self.dirty.objects.insert(ObjectKey::new(&kinds::DEFINITION.into(), "", definition));
-                decision
-            });
-        }
-    }
-
-    /// A workload that passes from one policy to another moves, although neither decision changes.
-    fn notice_takeover(&mut self, template: &Template) {
-        let key = &template.key;
-        if template.replicas().is_none() || self.units_of(&key.namespace).nth(1).is_none() {
-            return;
-        }
-        let Some(winner) = self.claimants(template).first().map(|unit| Arc::clone(&unit.name)) else { return };
-        let is_taken = self.peers.values().any(|peer| {
-            let copies = peer.link.copies.lock();
-            copies.entries.get(key).and_then(|entry| entry.target()).is_some_and(|target| target.decision != winner)
-        });
-        let (now, units) = (self.now(), self.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut));
-        for unit in units.filter(|unit| is_taken && unit.name == winner) {
-            unit.moving.get_or_insert(now);
-        }
-    }
-
     pub(super) fn targets(
         &self,
         template: &Arc<Template>,
@@ -227,7 +86,7 @@ impl Planner {
                 }
             }
         } else if &*key.kind == kinds::DEFINITION {
-            let needed = self.needed.get(&key.name).into_iter().flatten();
+            let needed = self.index.needed.get(&key.name).into_iter().flatten();
             targets.extend(needed.map(|(cluster, decision)| (cluster.clone(), dependency(template, decision, false))));
         }
         let Some((unit, (policy, decision))) = winner.and_then(|unit| Some((unit, unit.settled()?))) else {
@@ -241,7 +100,7 @@ impl Planner {
         let adaptations =
             self.follow_workloads(template, unit, &shares.iter().map(|(name, _)| *name).collect::<Vec<_>>());
         let webhooks = self.webhooks_for(template);
-        let is_awaited = self.skipped_webhooks.iter().any(|skipped| skipped.configuration == *key);
+        let is_awaited = self.index.skipped_webhooks.iter().any(|skipped| skipped.configuration == *key);
         let placed = shares.iter().filter_map(|(_, replicas)| *replicas).fold(0, u32::saturating_add);
         let rules = policy.spec.overrides.iter().enumerate().filter(|(_, rule)| rule.target.matches(&template.body));
         let rules: Vec<_> = rules.collect();
@@ -272,5 +131,155 @@ impl Planner {
             targets.insert(name.to_owned(), target);
         }
         targets
+    }
+}
+
+impl Planner {
+    pub(super) fn dirty_objects_of(&mut self, namespace: &str) {
+        let objects = &mut self.dirty.objects;
+        objects.extend(self.inputs.store.templates(namespace).iter().map(|template| template.key.clone()));
+        let units = self.inputs.units.get(namespace).into_iter().flat_map(BTreeMap::values);
+        for revision in units.flat_map(|unit| unit.staging.revisions.values()) {
+            objects.extend(revision.objects.keys().map(|object| key_of(namespace, object)));
+        }
+        let mut last = Vec::new();
+        for peer in self.inputs.peers.values() {
+            let copies = peer.link.copies.lock();
+            let keys = || within(&copies.entries, namespace).map(|(key, _)| key);
+            // Most members have the same keys, and comparing them costs far less than inserting them.
+            if !keys().eq(&last) {
+                last = keys().cloned().collect();
+                objects.extend(last.iter().cloned());
+            }
+        }
+    }
+
+    pub(super) fn plan_object(&mut self, key: &ObjectKey) {
+        // Read on both sides of the template, which the watch may withhold or release at any moment.
+        let was_withheld = self.inputs.store.is_withheld(key);
+        let (template, defaulted) =
+            self.inputs.store.get(key).map(|stored| (stored.template, stored.defaulted)).unzip();
+        let withheld = template.is_none() && (was_withheld || self.inputs.store.is_withheld(key));
+        if let Some(template) = &template {
+            self.notice_takeover(template);
+        }
+        let claimants =
+            template.as_ref().filter(|_| !key.is_namespace()).map(|template| self.inputs.claimants(template));
+        let claimants = claimants.unwrap_or_default();
+        let (winner, exists) = (claimants.first().copied(), template.is_some() || withheld);
+        // An object with data gets copies only once a stored decision has considered where that data is.
+        let is_stateful =
+            winner.is_some() && template.as_ref().is_some_and(|template| self.inputs.is_stateful(template));
+        let is_recorded = |(_, record): (_, &Record)| record.stateful.contains(&key.to_string());
+        let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
+        let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
+        let is_handing_over =
+            template.as_ref().is_some_and(|template| self.inputs.replicas_to_take_over(template).is_some());
+        let placer = winner.or_else(|| self.inputs.former_claimant(key));
+        let held = is_new
+            || is_handing_over
+            || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
+        let defaulted =
+            defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
+        let wanted = placer
+            .and_then(|unit| self.inputs.staged(key, winner.and(template.as_ref()), &defaulted, unit))
+            .unwrap_or_else(|| {
+                let targets =
+                    template.as_ref().map(|it| self.inputs.targets(it, &defaulted, winner)).unwrap_or_default();
+                Wanted { targets, ..Wanted::default() }
+            });
+        let definition = self.inputs.kind_of(key).and_then(|kind| kind.definition.clone());
+        let definition = template.as_ref().map_or(definition, |template| template.kind.definition.clone());
+        let placed = wanted.targets.iter().filter(|_| definition.is_some());
+        let placed: Vec<_> = placed.map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
+        let is_custom = self.inputs.kind_of(key).is_some_and(|kind| kind.definition.is_some());
+        let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
+        let concerns_neighbours = self.tell_members(&subject, Some(wanted).filter(|_| !held));
+
+        let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
+        self.note_conflict(key, &policies);
+        self.index_release(key, template.as_deref(), !policies.is_empty());
+        if let Some(definition) = definition.filter(|_| template.is_some() || !placed.is_empty()) {
+            self.need(&definition, placed);
+        }
+        let lists = |unit: &Unit| {
+            let record = unit.settled().filter(|_| !unit.writing).map(|(_, record)| record);
+            record.is_some_and(|it| it.pinned.contains_key(&key.to_string()) || it.stateful.contains(&key.to_string()))
+        };
+        if needs_decision || template.is_none() && self.inputs.units_of(&key.namespace).any(lists) {
+            self.dirty.namespaces.insert(Arc::clone(&key.namespace));
+        }
+        // In this round, before a move can end and take them away.
+        if concerns_neighbours {
+            self.dirty_objects_of(&key.namespace);
+        }
+    }
+
+    /// Without `wanted` the copies stay as they are. Returns whether that concerns the other objects of the namespace.
+    fn tell_members(&self, subject: &Subject<'_>, mut wanted: Option<Wanted>) -> bool {
+        let key = subject.key;
+        let follower = subject.winner.filter(|unit| unit.follows_releases(&key.namespace));
+        let release = follower.and(subject.template).and_then(|template| self.inputs.release_of(template));
+        let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
+        for (name, peer) in &self.inputs.peers {
+            let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
+            if peer.is_purging() {
+                let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
+                link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
+            } else if let Some(wanted) = wanted.as_mut().filter(|wanted| !wanted.untouched.contains(name)) {
+                let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
+                let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));
+                let is_deferred = wanted.deferred.contains(name);
+                let leftover: Otherwise<'_> = &|copy, neighbours| match self.inputs.leftover(subject, copy, neighbours)
+                {
+                    Want::Leave(_) if is_deferred => Want::Keep(Kept::Staged),
+                    Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
+                    want => want,
+                };
+                concerns_neighbours |= link.want(key, wanted.targets.remove(name), is_reachable, leftover);
+            }
+        }
+        concerns_neighbours
+    }
+
+    /// `policies` claim the object, the winner first.
+    fn note_conflict(&mut self, key: &ObjectKey, policies: &[Arc<Policy>]) {
+        self.inputs.index.conflicts.remove(key);
+        if let [first, others @ ..] = policies {
+            let tied = others.iter().filter(|other| other.spec.priority == first.spec.priority);
+            let losers: Vec<_> = tied.map(|other| other.name.clone()).collect();
+            if !losers.is_empty() {
+                self.inputs.index.conflicts.insert(key.clone(), (first.name.clone(), losers));
+            }
+        }
+    }
+
+    /// Sends a definition to these clusters, each on behalf of a decision.
+    pub(super) fn need(&mut self, definition: &Arc<str>, clusters: Vec<(String, Arc<str>)>) {
+        let needed = self.inputs.index.needed.entry(Arc::clone(definition)).or_default();
+        for (cluster, decision) in clusters {
+            needed.entry(cluster).or_insert_with(|| {
+                self.dirty.objects.insert(ObjectKey::new(&kinds::DEFINITION.into(), "", definition));
+                decision
+            });
+        }
+    }
+
+    /// A workload that passes from one policy to another moves, although neither decision changes.
+    fn notice_takeover(&mut self, template: &Template) {
+        let key = &template.key;
+        if template.replicas().is_none() || self.inputs.units_of(&key.namespace).nth(1).is_none() {
+            return;
+        }
+        let Some(winner) = self.inputs.claimants(template).first().map(|unit| Arc::clone(&unit.name)) else { return };
+        let is_taken = self.inputs.peers.values().any(|peer| {
+            let copies = peer.link.copies.lock();
+            copies.entries.get(key).and_then(|entry| entry.target()).is_some_and(|target| target.decision != winner)
+        });
+        let (now, units) =
+            (self.inputs.now(), self.inputs.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut));
+        for unit in units.filter(|unit| is_taken && unit.name == winner) {
+            unit.moving.get_or_insert(now);
+        }
     }
 }

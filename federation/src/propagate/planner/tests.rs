@@ -687,3 +687,15 @@ async fn no_copy_is_deleted_while_it_or_a_claim_beside_it_does_not_decode() {
         lab.depose();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_in_one_cluster_replans_only_the_objects_with_a_copy_there() {
+    let mut lab = Lab::new();
+    for cluster in ["eu", "us"] {
+        create(&lab.hub, "Secret", cluster, Value::Null);
+        lab.place(cluster, with(only(cluster), "resources", json!([{ "name": cluster }]))).await;
+    }
+
+    lab.lost.insert("us");
+    assert_eq!(lab.replanned(), ["namespace/shop", "secret/us"]);
+}

@@ -7,7 +7,7 @@ use quorate_api::requests::{self, CPU, MEMORY};
 use quorate_api::selector::LabelSelector;
 
 use super::members::Peer;
-use super::{Planner, Unit};
+use super::{Inputs, Planner, Unit};
 use crate::placement::limits::{self, Limits, Load};
 use crate::placement::record::Record;
 use crate::propagate::template::Template;
@@ -32,43 +32,7 @@ impl Peer {
     }
 }
 
-impl Planner {
-    /// Takes at most one step for each workload and cluster in each `moveUnschedulableAfter`.
-    pub(super) fn check_unschedulable(&mut self) {
-        let (now, mut starved, mut steps) = (self.now(), BTreeMap::new(), Vec::new());
-        let namespaces: BTreeSet<_> = self.peers.values().flat_map(|peer| peer.strain.unschedulable.keys()).collect();
-        for template in namespaces.into_iter().flat_map(|namespace| self.store.templates(namespace)) {
-            let Some(unit) = template.replicas().and_then(|_| self.claimants(&template).first().copied()) else {
-                continue;
-            };
-            let (Some(after), Some((policy, record))) = (unit.behaviour.move_unschedulable_after(), unit.settled())
-            else {
-                continue;
-            };
-            // A replica with a claim would start without its data.
-            if !record.divided || self.is_stateful(&template) || unit.behaviour.runs_in_each_cluster(&template.body) {
-                continue;
-            }
-            for (cluster, _) in self.peers.iter().filter(|(_, peer)| peer.unschedulable(&template) > 0) {
-                let key = (template.key.clone(), cluster.clone());
-                let mut since = self.starved.get(&key).copied().unwrap_or(now);
-                if now.saturating_duration_since(since) >= after && !unit.writing && !unit.is_mistaken {
-                    since = now;
-                    let step = self.step(&template, unit, record, cluster);
-                    steps.extend(step.map(|limits| (template.key.clone(), policy.name.clone(), limits)));
-                }
-                starved.insert(key, since);
-            }
-        }
-        self.starved = starved;
-        for (key, policy, limits) in steps {
-            if let Some(unit) = self.unit(&key.namespace, &policy) {
-                unit.proposed_limits.insert(key.to_string(), limits);
-                self.dirty.namespaces.insert(Arc::clone(&key.namespace));
-            }
-        }
-    }
-
+impl Inputs {
     fn step(&self, template: &Template, unit: &Unit, record: &Record, starved: &str) -> Option<Limits> {
         let shares = shares::of(template, record, &unit.behaviour);
         let loads = record.clusters.iter().zip(shares).filter_map(|(assignment, (cluster, share))| {
@@ -88,5 +52,47 @@ impl Planner {
         });
         let known = record.limits.get(&template.key.to_string()).cloned().unwrap_or_default();
         limits::step(&loads.collect::<Vec<_>>(), &known, starved)
+    }
+}
+
+impl Planner {
+    /// Takes at most one step for each workload and cluster in each `moveUnschedulableAfter`.
+    pub(super) fn check_unschedulable(&mut self) {
+        let (now, mut starved, mut steps) = (self.inputs.now(), BTreeMap::new(), Vec::new());
+        let namespaces: BTreeSet<_> =
+            self.inputs.peers.values().flat_map(|peer| peer.strain.unschedulable.keys()).collect();
+        for template in namespaces.into_iter().flat_map(|namespace| self.inputs.store.templates(namespace)) {
+            let Some(unit) = template.replicas().and_then(|_| self.inputs.claimants(&template).first().copied()) else {
+                continue;
+            };
+            let (Some(after), Some((policy, record))) = (unit.behaviour.move_unschedulable_after(), unit.settled())
+            else {
+                continue;
+            };
+            // A replica with a claim would start without its data.
+            if !record.divided
+                || self.inputs.is_stateful(&template)
+                || unit.behaviour.runs_in_each_cluster(&template.body)
+            {
+                continue;
+            }
+            for (cluster, _) in self.inputs.peers.iter().filter(|(_, peer)| peer.unschedulable(&template) > 0) {
+                let key = (template.key.clone(), cluster.clone());
+                let mut since = self.starved.get(&key).copied().unwrap_or(now);
+                if now.saturating_duration_since(since) >= after && !unit.writing && !unit.is_mistaken {
+                    since = now;
+                    let step = self.inputs.step(&template, unit, record, cluster);
+                    steps.extend(step.map(|limits| (template.key.clone(), policy.name.clone(), limits)));
+                }
+                starved.insert(key, since);
+            }
+        }
+        self.starved = starved;
+        for (key, policy, limits) in steps {
+            if let Some(unit) = self.unit(&key.namespace, &policy) {
+                unit.proposed_limits.insert(key.to_string(), limits);
+                self.dirty.namespaces.insert(Arc::clone(&key.namespace));
+            }
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Planner, Unit};
+use super::{Inputs, Unit};
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::rollout::{Progress, Strategy};
 use crate::propagate::defaults::Defaulted;
@@ -78,7 +78,7 @@ impl Unit {
     }
 }
 
-impl Planner {
+impl Inputs {
     pub(super) fn kind_of(&self, key: &ObjectKey) -> Option<Arc<Kind>> {
         self.hub.catalog.borrow().get(&key.kind).cloned()
     }

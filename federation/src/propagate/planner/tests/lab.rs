@@ -106,9 +106,18 @@ impl Lab {
             planner.follow_member(name, &member);
             planner.follow_strain(name, self.strains.get(name).cloned().unwrap_or_default());
         }
-        if planner.update_fleets(candidates, false) {
-            planner.dirty_all_namespaces();
-        }
+        planner.update_fleets(candidates, false);
+    }
+
+    /// The objects that one round plans after a change of the members.
+    pub(super) fn replanned(&mut self) -> Vec<String> {
+        let mut planner = self.leader.take().unwrap();
+        self.show_members(&mut planner);
+        planner.plan();
+
+        let objects = planner.dirty.statuses.iter().map(ToString::to_string).collect();
+        self.leader = Some(planner);
+        objects
     }
 
     pub(super) async fn pass(&mut self, time: Duration) {
@@ -116,7 +125,7 @@ impl Lab {
             Some(planner) => planner,
             None => Box::pin(self.elect()).await,
         };
-        let clock = planner.hub.rest.env().clock.clone();
+        let clock = planner.inputs.hub.rest.env().clock.clone();
         let end = clock.now() + time;
         planner.fetch = Arc::clone(&self.fetch);
         while clock.now() < end {
