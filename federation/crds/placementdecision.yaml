@@ -78,6 +78,10 @@ spec:
                       weight: {type: integer}
                       minReplicas: {type: integer}
                       maxReplicas: {type: integer}
+              identities:
+                description: The ID of each cluster with data, by which a renamed cluster is recognised.
+                type: object
+                additionalProperties: {type: string}
               orphan: {type: boolean, description: The copies stay when the placement is gone.}
               moving: {type: boolean, description: No cluster gives up replicas until the others are ready.}
               awaitsMoveClaims: {type: boolean, description: The pins were made without moveClaims.}

@@ -20,6 +20,20 @@ pub fn api_client(kube: kube::Client, env: Env) -> Client {
     Client::new(kube, env).with_timeout(REQUEST_TIMEOUT).with_page_size(PAGE_SIZE)
 }
 
+/// A client of the API that `client` serves below a path.
+pub(crate) fn below(client: &Client, prefix: String) -> Client {
+    let kube = client.kube().clone();
+    let service = tower::service_fn(move |mut request: http::Request<kube::client::Body>| {
+        let kube = kube.clone();
+        let uri = format!("{prefix}{}", request.uri()).parse::<http::Uri>();
+        async move {
+            *request.uri_mut() = uri.map_err(|error| kube::Error::HttpError(error.into()))?;
+            kube.send(request).await
+        }
+    });
+    api_client(kube::Client::new(service, "default"), client.env().clone())
+}
+
 /// The same failure in other words.
 pub(crate) fn reworded(error: &Error, message: String) -> Error {
     match error.code() {

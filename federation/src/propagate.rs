@@ -8,12 +8,16 @@
 //! leader verifies all copies by listing them. A copy is deleted only when the planner says so, and one that
 //! [`claims`] depend on only after a user's [`deletion`] of its template. After a [`restore`] nothing is changed unasked.
 
+#[doc(hidden)]
+pub mod adopt;
 mod claims;
 mod defaults;
 pub mod deletion;
 pub mod explain;
+mod homes;
 pub mod kinds;
 mod link;
+mod lookup;
 mod marks;
 mod merge;
 mod mistakes;

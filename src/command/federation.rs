@@ -1,5 +1,6 @@
 //! `quorate federation`: one file per subcommand. But for `agent`, `firewall` and `dns`, each only reads and writes API objects.
 
+mod adopt;
 mod agent;
 mod confirm_restore;
 mod dns;
@@ -34,6 +35,8 @@ pub(crate) enum Federation {
     // Placement.
     /// Say which clusters get the objects of a namespace. Replaces the flags of an earlier `place`.
     Place(Box<place::Place>),
+    /// Take a namespace that runs in a member cluster into the hub, without restarting a pod.
+    Adopt(adopt::Adopt),
     /// Show where an object or a namespace is, why, and what is waiting or has failed.
     Explain(explain::Explain),
     /// Follow, approve or undo the staged rollout of a namespace.
@@ -64,6 +67,7 @@ pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
         Federation::Kubeconfig(flags) => kubeconfig::run(flags),
         // Placement.
         Federation::Place(flags) => place::run(flags),
+        Federation::Adopt(flags) => adopt::run(flags),
         Federation::Explain(flags) => explain::run(flags),
         Federation::Rollout(command) => rollout::run(command),
         Federation::Drain(flags) => drain::run(flags),

@@ -201,12 +201,7 @@ fn pin(
     if next.pinned.is_empty() {
         return;
     }
-    let step = if spec.move_claims { "run quorate federation rebalance" } else { "set spec.moveClaims" };
-    let message = format!(
-        "{} stays where its volumes are; to move it without its data, {step}",
-        listed(next.pinned.keys(), ", ")
-    );
-    notes.push(Note::new("ClaimsPinned", message));
+    notes.push(pinned_note(spec, next.pinned.keys()));
     // One Lease covers the whole decision, so none of it can move.
     if next.lease_seconds.is_some()
         && let Some(old) = std::mem::take(&mut next.pinned).into_values().next()
@@ -219,6 +214,12 @@ fn pin(
         }
         next.clusters = old;
     }
+}
+
+pub(crate) fn pinned_note<'a>(spec: &Spec, objects: impl IntoIterator<Item = &'a String>) -> Note {
+    let step = if spec.move_claims { "run quorate federation rebalance" } else { "set spec.moveClaims" };
+    let message = format!("{} stays where its volumes are; to move it without its data, {step}", listed(objects, ", "));
+    Note::new("ClaimsPinned", message)
 }
 
 fn notes(spec: &Spec, previous: &Decision, fleet: &Fleet, chosen: &[&Candidate]) -> Vec<Note> {

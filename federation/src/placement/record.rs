@@ -5,7 +5,7 @@ use std::ops::{Deref, Not};
 
 use serde::{Deserialize, Serialize};
 
-use super::decide::{Note, decide};
+use super::decide::{Note, decide, pinned_note};
 use super::decision::{Assignment, Decision};
 use super::fleet::Fleet;
 use super::limits::Limits;
@@ -44,6 +44,9 @@ pub(crate) struct Record {
     pub limits: BTreeMap<String, Limits>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Progress>,
+    /// The ID of each cluster that is a home, by which the homes follow a rename.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: BTreeMap<String, String>,
 }
 
 /// An object that must not start in another cluster without `moveClaims`.
@@ -54,8 +57,10 @@ pub(crate) struct Stateful {
     pub deletes_claims: bool,
     /// Its member's claims have not been read. It stays for now, and is not recorded.
     pub is_presumed: bool,
-    /// Where its data is, if this decision has not placed it until now.
+    /// Where its data is, if the previous record does not say so.
     pub home: Option<Vec<Assignment>>,
+    /// It mounts a claim by name, so a home in some of the assigned clusters is no shortfall of the policy.
+    pub follows_claim: bool,
 }
 
 impl Deref for Record {
@@ -66,7 +71,45 @@ impl Deref for Record {
     }
 }
 
+/// Pins the workloads that follow a claim within the assigned clusters, and leaves them out of the note on pins.
+fn pin_followers(policy: &Policy, objects: &[Stateful], decision: &mut Decision, notes: &mut Vec<Note>) {
+    let mut stranded: BTreeSet<String> = decision.pinned.keys().cloned().collect();
+    let pinned = stranded.len();
+    for stateful in objects.iter().filter(|it| it.follows_claim) {
+        let Some(home) = &stateful.home else { continue };
+        if home.len() < decision.clusters.len() && home.iter().all(|it| decision.assigns(&it.name)) {
+            decision.pinned.insert(stateful.object.clone(), home.clone());
+            stranded.remove(&stateful.object);
+        }
+    }
+
+    if stranded.len() < pinned {
+        notes.retain(|note| note.reason != "ClaimsPinned");
+        notes.extend((!stranded.is_empty()).then(|| pinned_note(&policy.spec, &stranded)));
+    }
+}
+
 impl Record {
+    /// The clusters in which this decision has put, or has left, any data.
+    pub(crate) fn homes(&self) -> BTreeSet<&String> {
+        let objects = self.stateful.iter().chain(self.retained.keys());
+        objects.filter_map(|object| self.home(object)).flatten().map(|assignment| &assignment.name).collect()
+    }
+
+    /// The same record, with the new name of each cluster that has joined again under another.
+    pub(crate) fn renamed(&self, names: &BTreeMap<&String, &String>) -> Self {
+        let rename = |name: &String| names.get(name).map_or_else(|| name.clone(), |new| (*new).clone());
+        let mut next = self.clone();
+
+        let homes = next.decision.pinned.values_mut().chain(next.retained.values_mut());
+        for home in homes.chain([&mut next.decision.clusters]) {
+            let by_name: BTreeMap<_, _> = home.drain(..).map(|it| (rename(&it.name), it)).collect();
+            home.extend(by_name.into_iter().map(|(name, it)| Assignment { name, ..it }));
+        }
+        next.identities = self.identities.iter().map(|(name, id)| (rename(name), id.clone())).collect();
+        next
+    }
+
     /// The clusters of a stateful object that this decision places.
     pub(crate) fn placed(&self, object: &str) -> Option<&[Assignment]> {
         let assigned = self.stateful.contains(object).then_some(&self.clusters);
@@ -89,13 +132,17 @@ impl Record {
                 continue;
             }
             let mut home = stateful.home.clone().unwrap_or_default();
-            home.retain(|assignment| fleet.clusters.contains_key(&assignment.name));
+            let known = self.placed(&stateful.object).unwrap_or_default();
+            home.retain(|it| fleet.clusters.contains_key(&it.name) || known.iter().any(|own| own.name == it.name));
             if !home.is_empty() {
                 inherited.pinned.insert(stateful.object.clone(), home);
             }
             immovable.push(stateful.object.clone());
         }
-        let (decision, notes) = decide(policy, &inherited, fleet, &immovable);
+        let (mut decision, mut notes) = decide(policy, &inherited, fleet, &immovable);
+        if decision.divided {
+            pin_followers(policy, objects, &mut decision, &mut notes);
+        }
         let keeps_limits = decision.divided && decision.clusters == self.clusters && self.rebalance == policy.rebalance;
         let next = Self {
             awaits_move_claims: !policy.spec.move_claims && !decision.pinned.is_empty(),

@@ -11,14 +11,14 @@ use quorate_env::Backoff;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::kinds::{self, DEFINITIONS, Kind, ObjectKey, within};
+use super::kinds::{self, DEFINITIONS, ObjectKey, within};
 use super::link::{Link, Observed, digest};
-use super::{MANAGED_LABEL, RETRY_MAX, RETRY_MIN};
-use crate::client::{Error, Resource, items, text};
+use super::{Catalog, MANAGED_LABEL, RETRY_MAX, RETRY_MIN, marks, render};
+use crate::client::{Client, Error, Resource, items, text};
 use crate::object::{self, Meta, Reference};
 use crate::watcher::{self, Event, Source};
 
-const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
+pub(super) const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
 const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
 const STATEFUL_SETS: Resource = Resource::new("apps/v1", "statefulsets", "StatefulSet");
@@ -54,8 +54,37 @@ impl Holdings {
 
     /// Whether a StatefulSet of this name has left claims.
     pub(super) fn are_left_by(&self, set: &str) -> bool {
-        self.names.iter().any(|claim| without_ordinal(claim).is_some_and(|stem| stem.ends_with(&format!("-{set}"))))
+        self.names.iter().any(|claim| is_claim_of(claim, set))
     }
+}
+
+/// Whether the claim is named like those of this StatefulSet.
+pub(super) fn is_claim_of(claim: &str, set: &str) -> bool {
+    without_ordinal(claim).is_some_and(|stem| stem.ends_with(&format!("-{set}")))
+}
+
+/// The bound claims of a namespace, each with whether the hub created it.
+pub(super) type BoundClaims = BTreeMap<String, bool>;
+
+/// The claim's value in [`BoundClaims`], if it is bound.
+pub(super) fn binding(claim: &Value) -> Option<bool> {
+    let metadata = &claim["metadata"];
+    let is_copy =
+        metadata["labels"][MANAGED_LABEL].is_string() && metadata["annotations"][render::ORIGIN] != marks::ADOPTED;
+    (claim["status"]["phase"] == "Bound").then_some(is_copy)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Seen {
+    /// Of the claim's owners and labels.
+    digest: u64,
+    binding: Option<bool>,
+}
+
+/// A member's API, and the kinds whose paths need no discovery.
+pub(super) struct Member<'a> {
+    pub rest: &'a Client,
+    pub catalog: &'a Catalog,
 }
 
 fn without_ordinal(claim: &str) -> Option<&str> {
@@ -65,8 +94,8 @@ fn without_ordinal(claim: &str) -> Option<&str> {
 /// What is known of one member's claims.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    /// By namespace and name, a digest of each claim's owners and labels. `None` until they are listed.
-    seen: Option<BTreeMap<Arc<str>, BTreeMap<String, u64>>>,
+    /// By namespace and name. `None` until they are listed.
+    seen: Option<BTreeMap<Arc<str>, BTreeMap<String, Seen>>>,
     stale: BTreeSet<Arc<str>>,
     holdings: BTreeMap<Arc<str>, Arc<Holdings>>,
 }
@@ -76,6 +105,12 @@ impl Claims {
     pub(super) fn of(&self, namespace: &str) -> Option<Arc<Holdings>> {
         let has_none = self.seen.as_ref().is_some_and(|seen| !seen.contains_key(namespace));
         self.holdings.get(namespace).cloned().or_else(|| has_none.then(Arc::default))
+    }
+
+    /// `None` while it is unknown.
+    pub(super) fn bound(&self, namespace: &str) -> Option<BoundClaims> {
+        let claims = self.seen.as_ref()?.get(namespace).into_iter().flatten();
+        Some(claims.filter_map(|(name, seen)| Some((name.clone(), seen.binding?))).collect())
     }
 
     pub(super) fn is_stale(&self, namespace: &str) -> bool {
@@ -97,7 +132,10 @@ impl Claims {
         let (namespace, name): (Arc<str>, _) =
             (text(claim, "/metadata/namespace").into(), text(claim, "/metadata/name"));
         let (metadata, seen) = (&claim["metadata"], self.seen.get_or_insert_default());
-        let new = exists.then(|| digest(&format!("{}{}", metadata["ownerReferences"], metadata["labels"])));
+        let new = exists.then(|| Seen {
+            digest: digest(&format!("{}{}", metadata["ownerReferences"], metadata["labels"])),
+            binding: binding(claim),
+        });
         let claims = seen.entry(Arc::clone(&namespace)).or_default();
         let old = if let Some(new) = new { claims.insert(name.to_owned(), new) } else { claims.remove(name) };
         if claims.is_empty() {
@@ -179,72 +217,80 @@ fn take_stale(link: &Link) -> Vec<Arc<str>> {
 
 /// Reads the namespace's claims and their owners from the member, and informs the planner.
 pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Holdings>, Error> {
-    let mut claims = list(link, &CLAIMS, namespace, Meta::of).await?;
-    if namespace.is_empty() {
-        claims.extend(list(link, &VOLUMES, "", Meta::of).await?);
-    }
-    claims.retain(|claim| !claim.is_deleting() && !is_ephemeral(claim));
-    if namespace.is_empty() {
-        claims.extend(Box::pin(containers(link, &claims)).await?);
-        claims.retain(|claim| !claim.owner_references.is_empty());
-    }
-    let has_loose = claims.iter().any(is_loose);
-    let sets =
-        if has_loose { list(link, &STATEFUL_SETS, namespace, object::whole::<StatefulSet>).await? } else { Vec::new() };
-    let mut holdings = Holdings::default();
-    for claim in &claims {
-        holdings.names.insert(claim.name.clone());
-        holdings.copies.extend(claim.labels.contains_key(MANAGED_LABEL).then(|| claim.name.clone()));
-        let by_pod = claim.owner_references.iter().any(|owner| owner.kind == "Pod");
-        add_owners(link, claim, if by_pod { &mut holdings.pod_owners } else { &mut holdings.owners }).await?;
-        if !is_loose(claim) {
-            continue;
-        }
-        if let Some(set) = sets.iter().find(|set| set.has_claim(&claim.name)) {
-            add_owners(link, &set.metadata, &mut holdings.operators).await?;
-        } else {
-            holdings.unexplained.extend(claim.labels.values().chain([&claim.name]).cloned());
-        }
-    }
-    holdings.owners.extend(holdings.pod_owners.iter().cloned());
-    let holdings = Arc::new(holdings);
+    let catalog = Arc::clone(&link.hub.catalog.borrow());
+    let holdings = Arc::new(Box::pin(read(&Member { rest: &link.rest, catalog: &catalog }, namespace)).await?);
     if link.copies.lock().claims.record(namespace, Arc::clone(&holdings)) {
         link.hub.mark(|dirty| dirty.namespaces.extend([Arc::clone(namespace)]));
     }
     Ok(holdings)
 }
 
+pub(super) async fn read(member: &Member<'_>, namespace: &str) -> Result<Holdings, Error> {
+    let mut claims = list(member, &CLAIMS, namespace, Meta::of).await?;
+    if namespace.is_empty() {
+        claims.extend(list(member, &VOLUMES, "", Meta::of).await?);
+    }
+    claims.retain(|claim| !claim.is_deleting() && !is_ephemeral(claim));
+    if namespace.is_empty() {
+        claims.extend(Box::pin(containers(member, &claims)).await?);
+        claims.retain(|claim| !claim.owner_references.is_empty());
+    }
+    let has_loose = claims.iter().any(is_loose);
+    let sets = if has_loose {
+        list(member, &STATEFUL_SETS, namespace, object::whole::<StatefulSet>).await?
+    } else {
+        Vec::new()
+    };
+    let mut holdings = Holdings::default();
+    for claim in &claims {
+        holdings.names.insert(claim.name.clone());
+        holdings.copies.extend(claim.labels.contains_key(MANAGED_LABEL).then(|| claim.name.clone()));
+        let by_pod = claim.owner_references.iter().any(|owner| owner.kind == "Pod");
+        add_owners(member, claim, if by_pod { &mut holdings.pod_owners } else { &mut holdings.owners }).await?;
+        if !is_loose(claim) {
+            continue;
+        }
+        if let Some(set) = sets.iter().find(|set| set.has_claim(&claim.name)) {
+            add_owners(member, &set.metadata, &mut holdings.operators).await?;
+        } else {
+            holdings.unexplained.extend(claim.labels.values().chain([&claim.name]).cloned());
+        }
+    }
+    holdings.owners.extend(holdings.pod_owners.iter().cloned());
+    Ok(holdings)
+}
+
 /// What deletes claims along with itself without owning them: their Namespaces, and the definitions of their owners.
-async fn containers(link: &Link, claims: &[Meta]) -> Result<Vec<Meta>, Error> {
+async fn containers(member: &Member<'_>, claims: &[Meta]) -> Result<Vec<Meta>, Error> {
     let namespaces: BTreeSet<_> = claims.iter().map(|claim| &claim.namespace).collect();
-    let mut found = if claims.is_empty() { Vec::new() } else { list(link, &NAMESPACES, "", Meta::of).await? };
+    let mut found = if claims.is_empty() { Vec::new() } else { list(member, &NAMESPACES, "", Meta::of).await? };
     found.retain(|namespace| namespaces.contains(&namespace.name));
     let (mut owners, mut definitions) = (BTreeSet::new(), BTreeSet::new());
     for claim in claims {
-        definitions.extend(add_owners(link, claim, &mut owners).await?);
+        definitions.extend(add_owners(member, claim, &mut owners).await?);
     }
     for name in definitions {
-        found.extend(get(link, &DEFINITIONS.path("", &name)).await?);
+        found.extend(get(member, &DEFINITIONS.path("", &name)).await?);
     }
     Ok(found)
 }
 
 /// One object that does not decode fails the list, and with it the deletion that asked for it.
 async fn list<T>(
-    link: &Link,
+    member: &Member<'_>,
     resource: &Resource,
     namespace: &str,
     decode: fn(&Value) -> Result<T, Error>,
 ) -> Result<Vec<T>, Error> {
-    match link.rest.list(resource, namespace, "").await {
+    match member.rest.list(resource, namespace, "").await {
         Ok(list) => list.items.iter().map(decode).collect(),
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }
 
-async fn get(link: &Link, path: &str) -> Result<Option<Meta>, Error> {
-    link.rest.get(path).await?.as_ref().map(Meta::of).transpose()
+async fn get(member: &Member<'_>, path: &str) -> Result<Option<Meta>, Error> {
+    member.rest.get(path).await?.as_ref().map(Meta::of).transpose()
 }
 
 /// Neither an owner nor the hub accounts for the claim.
@@ -287,16 +333,16 @@ impl StatefulSet {
 
 /// Adds the UIDs of the object's owners, and of theirs. Each is read once, which also ends a cycle. Returns the names that
 /// the definitions of their kinds have, if they are custom.
-async fn add_owners(link: &Link, object: &Meta, found: &mut BTreeSet<String>) -> Result<Vec<String>, Error> {
+async fn add_owners(member: &Member<'_>, object: &Meta, found: &mut BTreeSet<String>) -> Result<Vec<String>, Error> {
     let (mut open, mut definitions) = (object.owner_references.clone(), Vec::new());
     while let Some(owner) = open.pop() {
         if !found.insert(owner.uid.clone()) {
             continue;
         }
-        let Some(path) = path_of(link, &object.namespace, &owner).await? else { continue };
+        let Some(path) = path_of(member, &object.namespace, &owner).await? else { continue };
         let group = owner.api_version.split_once('/').map(|(group, _)| group).filter(|it| it.contains('.'));
         definitions.extend(group.zip(path.rsplit('/').nth(1)).map(|(group, plural)| format!("{plural}.{group}")));
-        if let Some(object) = get(link, &path).await?.filter(|object| object.uid == owner.uid) {
+        if let Some(object) = get(member, &path).await?.filter(|object| object.uid == owner.uid) {
             open.extend(object.owner_references);
         }
     }
@@ -304,11 +350,10 @@ async fn add_owners(link: &Link, object: &Meta, found: &mut BTreeSet<String>) ->
 }
 
 /// `None` if the member does not serve the owner's kind.
-async fn path_of(link: &Link, namespace: &str, owner: &Reference) -> Result<Option<String>, Error> {
+async fn path_of(member: &Member<'_>, namespace: &str, owner: &Reference) -> Result<Option<String>, Error> {
     let (api_version, kind, name) = (&*owner.api_version, &*owner.kind, &*owner.name);
     let id = kinds::id(api_version, kind);
-    let known: Option<Arc<Kind>> = link.hub.catalog.borrow().get(&id).cloned();
-    if let Some(known) = known {
+    if let Some(known) = member.catalog.get(&id) {
         return Ok(Some(known.path(&ObjectKey::new(&id, namespace, name))));
     }
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "./-".contains(letter);
@@ -316,7 +361,7 @@ async fn path_of(link: &Link, namespace: &str, owner: &Reference) -> Result<Opti
         return Ok(None);
     }
     let root = if api_version.contains('/') { "apis" } else { "api" };
-    let served = link.rest.get(&format!("/{root}/{api_version}")).await?.unwrap_or_default();
+    let served = member.rest.get(&format!("/{root}/{api_version}")).await?.unwrap_or_default();
     let found = items(&served, "/resources").iter().find(|it| it["kind"] == kind && !text(it, "/name").contains('/'));
     Ok(found.map(|found| {
         let (api_version, plural) = (api_version.to_owned().into(), text(found, "/name").to_owned().into());

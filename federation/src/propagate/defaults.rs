@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::kinds::{self, Kind};
 use super::ownership;
+use super::template::POD_SECURITY;
 use crate::client::items;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -115,6 +116,10 @@ fn add_schema(table: &mut Table, pointer: &str, schema: &Value) {
 
 /// `object` is the hub's own, with its `managedFields`.
 pub(super) fn find(table: &Table, kind: &str, object: &Value) -> Defaulted {
+    if kind == kinds::NAMESPACE && object["metadata"]["labels"][POD_SECURITY].is_null() {
+        return [format!("/metadata/labels/{}", POD_SECURITY.replace('/', "~1")).into()].into();
+    }
+
     let mut found = Vec::new();
     for (pattern, default) in table {
         expand(object, pattern, String::new(), default, &mut found);

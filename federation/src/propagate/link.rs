@@ -80,6 +80,21 @@ pub(super) enum Surplus {
     Claims,
 }
 
+/// What a member has under the name of a template that the hub may adopt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    Pending,
+    Failed(String),
+    /// Nothing, or an object of its own without data.
+    NoData,
+    /// The hub's copy, without data.
+    Copy,
+    Data {
+        replicas: Option<u32>,
+        is_foreign: bool,
+    },
+}
+
 /// What is remembered of a copy. The object itself would take ten times the memory.
 #[derive(Debug)]
 pub(super) struct Observed {
@@ -220,6 +235,7 @@ pub(super) struct Copies {
     /// The target of each HorizontalPodAutoscaler, by the autoscaler's key; `None` until they are listed.
     pub autoscalers: Option<BTreeMap<ObjectKey, ObjectKey>>,
     pub claims: Claims,
+    pub lookups: BTreeMap<ObjectKey, Lookup>,
     /// The copies that were scaled down within [`SCALE_DOWN_LAG`]: when last, and to how few replicas.
     pub scaled_down: BTreeMap<ObjectKey, (Instant, u32)>,
     /// The copies that are kept as [`Kept::Running`].
@@ -290,6 +306,7 @@ pub(super) struct Link {
     pub wake: Notify,
     /// Wakes the task that reads the owners of claims.
     pub inspect: Notify,
+    pub look_up: Notify,
     role_locks: [tokio::sync::Mutex<()>; ROLE_LOCKS],
 }
 
@@ -316,6 +333,7 @@ impl Link {
             copies: Mutex::default(),
             wake: Notify::new(),
             inspect: Notify::new(),
+            look_up: Notify::new(),
             role_locks: Default::default(),
         }
     }
@@ -370,6 +388,20 @@ impl Link {
             }
         }
         runs_in(&copies.running) != has_running
+    }
+
+    /// Replaces the objects that are looked up in a namespace. One that has a copy needs no lookup.
+    pub(super) fn set_lookups(&self, namespace: &str, mut keys: BTreeSet<&ObjectKey>) {
+        let copies = &mut *self.copies.lock();
+        keys.retain(|key| copies.entries.get(*key).is_none_or(|entry| entry.copy.is_none()));
+        copies.lookups.retain(|key, _| *key.namespace != *namespace || keys.contains(key));
+
+        for key in keys {
+            copies.lookups.entry(key.clone()).or_insert_with(|| {
+                self.look_up.notify_one();
+                Lookup::Pending
+            });
+        }
     }
 
     /// Lets the copies leave that wait for the replacements of this decision.

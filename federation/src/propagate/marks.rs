@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::kinds::{self, Kind};
+use super::template::POD_SECURITY;
 use super::{FIELD_MANAGER, render};
 use crate::client::{items, text};
 use crate::fencing::{self, NO_PODS_ANNOTATION};
@@ -37,6 +38,8 @@ pub(super) struct Marks {
     /// It has no replicas, or is suspended.
     pub is_idle: bool,
     pub is_fenced: bool,
+    /// It is labelled with the Pod Security level `baseline`.
+    pub is_baseline: bool,
     pub has_finalizers: bool,
     pub runs_no_pods: bool,
     /// The template's replicas and generation when the copy was written. Boxed, as few copies have it.
@@ -77,6 +80,7 @@ impl Marks {
             was_stopped: annotation(render::HASH) == STOPPED,
             is_idle: stop_field(kind).is_some_and(|(field, stopped)| object["spec"][field] == stopped),
             is_fenced: fencing::is_decorated(object),
+            is_baseline: meta.labels.get(POD_SECURITY).is_some_and(|level| level == "baseline"),
             has_finalizers: !meta.finalizers.is_empty(),
             runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
             scale: scale

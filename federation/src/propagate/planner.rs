@@ -3,6 +3,7 @@
 mod autoscalers;
 mod data;
 mod dependents;
+mod existing;
 mod health;
 mod leftover;
 mod members;
@@ -79,6 +80,7 @@ struct Unit {
     /// The stored object was deleted by hand.
     missing: bool,
     notes: Vec<Note>,
+    findings: existing::Findings,
     /// The parts of the policy that match nothing.
     mistakes: Vec<Note>,
     /// The policy reports a mistake, and so deletes nothing.
@@ -330,6 +332,7 @@ impl Planner {
             let has_data = |unit: &Unit| {
                 let record = unit.decision.as_ref();
                 record.is_some_and(|it| it.pinned.len() + it.owners.len() + it.retained.len() > 0)
+                    || !unit.findings.templates.is_empty()
                     || unit.notes.iter().any(|note| note.reason == "ClaimsPinned")
             };
             let concerned = self.inputs.units.iter().filter(|(_, units)| units.values().any(has_data));

@@ -1,14 +1,19 @@
-//! Says what a change would start, stop and keep, from what the hub stores. Behind `--dry-run`.
+//! Says what a change would start, stop and keep, from what the hub and its members have. Behind `--dry-run`.
 //!
 //! It decides with the planner's own functions, and writes nothing.
+
+mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use self::members::Existing;
+use super::adopt::member_client;
 use super::deletion::Safeguards;
-use super::kinds::{self, DEFINITIONS, Kind};
+use super::homes::{self, Site, Situation};
+use super::kinds::{self, DEFINITIONS, Kind, ObjectKey};
 use super::mistakes::{is_mistake, unused};
 use super::template::Template;
 use super::worker::scale_target;
@@ -51,6 +56,7 @@ struct Unit {
     orphans: bool,
     record: Record,
     is_mistaken: bool,
+    blocked: BTreeSet<ObjectKey>,
 }
 
 impl Unit {
@@ -128,9 +134,44 @@ impl World {
         let found = templates(hub, &namespaces).await?;
         let shared: Vec<_> = RELEASE_SCOPES.iter().filter_map(|scope| found.get(*scope)).flatten().cloned().collect();
         for (namespace, templates) in found.iter().filter(|(namespace, _)| namespaces.contains(*namespace)) {
-            self.compare_namespace(namespace, templates, &shared, &mut preview);
+            let existing = Box::pin(self.read_members(hub, namespace, templates, &mut preview.notes)).await;
+            self.compare_namespace(namespace, templates, &shared, &existing, &mut preview);
         }
         Ok(preview)
+    }
+
+    /// Reads the members whose claims or own objects could change the outcome.
+    async fn read_members(
+        &self,
+        hub: &Client,
+        namespace: &str,
+        templates: &[Arc<Template>],
+        notes: &mut Vec<String>,
+    ) -> Existing {
+        let units = self.units(&self.after, namespace, templates);
+        let uses_claims = templates.iter().any(|template| template.uses_claims());
+
+        let mut existing = Existing::default();
+        for (name, cluster) in self.fleet.clusters.iter().filter(|_| !namespace.is_empty()) {
+            let is_adopting = units.iter().any(|unit| homes::is_adoptable(&unit.policy, &unit.record, cluster));
+            let may_use = |unit: &Unit| {
+                unit.policy.spec.selects(cluster)
+                    || unit.record.involved().contains(name.as_str())
+                    || unit.record.former.contains(name)
+            };
+            if !(is_adopting || uses_claims && units.iter().any(may_use)) {
+                continue;
+            }
+
+            existing.sites.insert(name.clone(), Site::default());
+            let adopted = if is_adopting { templates } else { &[] };
+            if cluster.is_reachable()
+                && let Err(error) = existing.read(&member_client(hub, name), name, namespace, adopted).await
+            {
+                notes.push(format!("namespace {namespace}: what exists in {name} is not considered: {error}"));
+            }
+        }
+        existing
     }
 
     /// `shared` are the objects in the [`RELEASE_SCOPES`].
@@ -139,11 +180,13 @@ impl World {
         namespace: &str,
         templates: &[Arc<Template>],
         shared: &[Arc<Template>],
+        existing: &Existing,
         preview: &mut Preview,
     ) {
         let before = self.units(&self.before, namespace, templates);
         let mut after = self.units(&self.after, namespace, templates);
-        let mut notes: Vec<_> = (0..after.len()).flat_map(|index| self.decide(&mut after, index, templates)).collect();
+        let mut notes: Vec<_> =
+            (0..after.len()).flat_map(|index| self.decide(&mut after, index, templates, existing)).collect();
         let (released, definitions) = released(namespace, shared);
         let rivals = if released.is_empty() { Vec::new() } else { self.units(&self.after, "", shared) };
         if !after.is_empty() && follower(&after).is_none() {
@@ -163,7 +206,7 @@ impl World {
             let (old, new) = (copying(&before), copying(&after));
             let maker = old.and_then(|old| after.iter().find(|unit| unit.policy.name == old.policy.name));
             let shown = if template.key.namespace.is_empty() { "-" } else { &template.key.namespace };
-            for (cluster, action, details) in changes(template, old, new, maker) {
+            for (cluster, action, details) in changes(template, old, new, maker, existing) {
                 running.extend((details == BOTH_RUN).then(|| cluster.clone()));
                 let is_moved = action == "stop" && new.is_some_and(|unit| unit.record.lease_seconds.is_none());
                 support.extend((is_moved && kinds::is_support(&template.kind)).then_some(preview.rows.len()));
@@ -189,7 +232,7 @@ impl World {
             let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
             let record = record.unwrap_or(Record { decision, ..Record::default() });
             let (behaviour, orphans) = (Behaviour::of(stored), Safeguards::of(stored).orphan);
-            covers.then_some(Unit { policy, behaviour, orphans, record, is_mistaken: false })
+            covers.then_some(Unit { policy, behaviour, orphans, record, is_mistaken: false, blocked: BTreeSet::new() })
         });
         let mut units: Vec<_> = units.collect();
         units.sort_by_cached_key(|unit| unit.policy.precedence(Some(unit.record.since).filter(|since| *since > 0)));
@@ -209,13 +252,20 @@ impl World {
     }
 
     /// Replaces the unit's decision by the next one, and returns its notes.
-    fn decide(&self, units: &mut [Unit], index: usize, templates: &[Arc<Template>]) -> Vec<String> {
+    fn decide(
+        &self,
+        units: &mut [Unit],
+        index: usize,
+        templates: &[Arc<Template>],
+        existing: &Existing,
+    ) -> Vec<String> {
         let unit = &units[index];
         if let Some(error) = &unit.policy.invalid {
             return vec![error.clone()];
         }
         let records = || self.records.iter().filter(|record| record.namespace == unit.record.namespace);
         let won = templates.iter().filter(|it| winner(units, it).is_some_and(|it| it.policy.name == unit.policy.name));
+        let reviewed: Vec<_> = won.clone().filter(|it| homes::concerns(it, &unit.policy)).cloned().collect();
         let stateful = won.filter_map(|template| {
             let object = template.key.to_string();
             let home = records().find_map(|record| record.home(&object)).map(<[_]>::to_vec);
@@ -223,16 +273,33 @@ impl World {
                 home: home.filter(|_| unit.record.placed(&object).is_none()),
                 deletes_claims: template.holds_data(),
                 is_presumed: false,
+                follows_claim: false,
                 object,
             })
         });
-        let (record, mut notes) =
-            unit.record.advance(&unit.policy, &self.fleet_of(unit), &stateful.collect::<Vec<_>>());
+        let mut stateful: Vec<_> = stateful.collect();
+
+        let Unit { policy, behaviour, record: previous, .. } = unit;
+        let fleet = self.fleet_of(unit);
+        let next = previous.advance(policy, &fleet, &stateful).0;
+        let mut sites = existing.sites.clone();
+        sites.retain(|name, site| {
+            site.is_adoptable = homes::is_adoptable(policy, &next, &fleet.clusters[name]);
+            site.is_adoptable
+                || records().chain([&next]).any(|it| it.former.contains(name) || it.involved().contains(name.as_str()))
+        });
+        let situation = Situation { policy, behaviour, previous, next: &next, sites: &sites };
+        let blocked = situation.review(reviewed.clone(), &mut stateful).blocked;
+
+        let (record, mut notes) = previous.advance(policy, &fleet, &stateful);
+        let warnings = situation.outdated(&reviewed, &record);
+        notes.extend(blocked.values().cloned());
         if unit.policy.name.namespace == record.namespace {
             notes.extend(unused(&unit.policy, templates));
         }
         (units[index].record, units[index].is_mistaken) = (record, notes.iter().any(is_mistake));
-        notes.into_iter().map(|note| note.message).collect()
+        units[index].blocked = blocked.into_keys().collect();
+        notes.into_iter().map(|note| note.message).chain(warnings).collect()
     }
 }
 
@@ -293,8 +360,11 @@ fn changes(
     old: Option<&Unit>,
     new: Option<&Unit>,
     maker: Option<&Unit>,
+    existing: &Existing,
 ) -> Vec<(String, &'static str, String)> {
-    if new.is_some_and(|unit| unit.policy.invalid.is_some() || unit.record.clusters.is_empty()) {
+    if new.is_some_and(|unit| {
+        unit.policy.invalid.is_some() || unit.record.clusters.is_empty() || unit.blocked.contains(&template.key)
+    }) {
         return Vec::new();
     }
     let (before, after, object) = (shares(template, old), shares(template, new), template.key.to_string());
@@ -305,15 +375,34 @@ fn changes(
     let is_pinned = new.is_some_and(|unit| unit.record.pinned.contains_key(&object));
     let count = |replicas: Option<u32>| replicas.map(|replicas| format!("{replicas} replicas"));
     let mut changes = Vec::new();
-    for cluster in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+    let foreign = existing.foreign.get(&template.key).filter(|_| new.is_some_and(|unit| unit.policy.spec.adopt));
+    let clusters = before
+        .keys()
+        .chain(after.keys())
+        .copied()
+        .chain(foreign.into_iter().flat_map(BTreeMap::keys).map(String::as_str));
+    for cluster in &clusters.collect::<BTreeSet<_>>() {
+        if let Some(running) = foreign.and_then(|foreign| foreign.get(*cluster)) {
+            let (action, details) = match (running, after.get(cluster)) {
+                (_, None) => ("keep", "the member's own; not adopted".to_owned()),
+                (Some(from), Some(Some(to))) if from != to => ("adopt", format!("from {from} to {to} replicas")),
+                _ => ("adopt", count(*running).unwrap_or_default()),
+            };
+            changes.push(((*cluster).to_owned(), action, details));
+            continue;
+        }
+
         let (action, details) = match (before.get(cluster), after.get(cluster)) {
-            (_, Some(_)) if is_pinned => ("keep", "stays with its volumes".to_owned()),
+            (_, Some(_)) if is_pinned && (before.contains_key(cluster) || before.is_empty()) => {
+                ("keep", "stays with its volumes".to_owned())
+            }
             (Some(Some(from)), Some(Some(to))) if from > to && loses_claims => {
                 ("keep", format!("{from} replicas, because scaling to {to} could delete claims"))
             }
             (Some(Some(from)), Some(Some(to))) if from != to => ("scale", format!("from {from} to {to} replicas")),
             (None, Some(replicas)) if !template.finished => {
-                let empty = (is_stateful && !before.is_empty()).then(|| "without its data".to_owned());
+                let empty =
+                    (is_stateful && (!before.is_empty() || foreign.is_some())).then(|| "without its data".to_owned());
                 ("start", count(*replicas).into_iter().chain(empty).collect::<Vec<_>>().join(", "))
             }
             (Some(_), None) => {

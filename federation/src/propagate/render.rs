@@ -90,6 +90,10 @@ pub(super) struct Adaptation {
     pub webhooks: Vec<ObjectKey>,
     /// It is such a configuration itself.
     pub is_awaited: bool,
+    /// No move is stored, so an object that would lose replicas is not adopted.
+    pub defers_takeover: bool,
+    /// A Namespace whose Pod Security level no user has chosen.
+    pub has_default_level: bool,
 }
 
 impl Target {

@@ -16,7 +16,7 @@ const COPIES_MAX: usize = 200;
 /// The longest message about a copy, in characters.
 const MESSAGE_MAX: usize = 500;
 /// The notes about parts that the application lacks, although the policy is met.
-const INCOMPLETE: [&str; 3] = ["ClusterObjectsNotAllowed", "ServiceWithoutEndpoints", "QuotaExceeded"];
+const INCOMPLETE: [&str; 4] = ["ClaimsUnknown", "ClusterObjectsNotAllowed", "ServiceWithoutEndpoints", "QuotaExceeded"];
 /// The notes that say where a rollout stands, from the one that needs the most attention.
 pub(super) const ROLLOUT_REASONS: [&str; 7] =
     ["RolledBack", "RolloutPaused", "RolloutBlocked", "AwaitingApproval", "RollingOut", "RolloutPending", "RolledOut"];

@@ -13,7 +13,7 @@ use crate::placement::divide::divide;
 use crate::placement::is_system_namespace;
 
 const RELEASE_NAMESPACE: &str = "meta.helm.sh/release-namespace";
-const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
+pub(super) const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 /// Labels that the hub's API server generated.
 const GENERATED_LABELS: [&str; 3] =
     ["controller-uid", "batch.kubernetes.io/controller-uid", "kubernetes.io/metadata.name"];

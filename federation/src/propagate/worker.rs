@@ -15,7 +15,7 @@ use tokio::sync::watch::Receiver;
 use super::kinds::{self, Kind, ObjectKey};
 use super::link::{Copies, Link, Listing, Want};
 use super::write::{self, Task};
-use super::{Catalog, MANAGED_LABEL, claims, survey};
+use super::{Catalog, MANAGED_LABEL, claims, lookup, survey};
 use crate::client::{Resource, text};
 use crate::object::{self, Reference};
 use crate::watcher::{self, Event, Source};
@@ -40,6 +40,7 @@ pub(super) async fn run(link: Arc<Link>, mut reachable: Receiver<bool>) {
             () = Box::pin(survey::run(&link, &mut surveyed)) => {}
             () = Box::pin(work(&link)) => {}
             () = Box::pin(claims::follow(&link)) => {}
+            () = Box::pin(lookup::serve(&link)) => {}
         }
         for entry in link.copies.lock().entries.values_mut() {
             entry.busy = false;

@@ -234,10 +234,15 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     let overridden = (!target.overrides.is_empty()).then(|| body.clone());
     Box::pin(adapt::number(link, task, target, &mut body)).await?;
     adapt::defer_claim_edits(task.copy.as_deref(), &mut body);
+    adapt::keep_security_level(task, target, &mut body);
     let released = autoscaled_field(link, task, &body).await?.map(str::to_owned);
     match &released {
         Some(pointer) => remove(&mut body, pointer),
         None => task.surplus = scale::hold(link, task, target, &mut body).await?,
+    }
+    if released.is_none() && scale::awaits_move(task, target) {
+        task.surplus = Some(Surplus::Moving);
+        return Ok(Done::Unsettled(State::Pending, "adopted once the move of its replicas is stored".to_owned()));
     }
     let hash = render::seal(&mut body);
     if let Some(copy) = task.copy.as_ref().filter(|_| task.may_skip_write()) {

@@ -215,15 +215,29 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
             "place replaces the flags given before: repeat them, or give --duplicate to copy {namespace} to every cluster"
         );
     }
-    let mut spec = spec(flags)?;
-    add_behaviour(&hub, &mut spec, old.as_ref()).await?;
-    let object = json!({
-        "apiVersion": PLACEMENTS.api_version, "kind": PLACEMENTS.kind, "metadata": { "name": namespace }, "spec": spec,
-    });
+    let object = placement(&hub, namespace, spec(flags)?, old.as_ref()).await?;
     if flags.dry_run {
         return dry_run::print(&hub, Preview::place(&hub, MANAGER, &object).await?).await;
     }
-    let generation = hub.apply(&path, MANAGER, &object).await?["metadata"]["generation"].as_i64();
+    store(&hub, namespace, &object).await
+}
+
+pub(super) async fn placement(
+    hub: &Client,
+    namespace: &str,
+    mut spec: Value,
+    old: Option<&Value>,
+) -> anyhow::Result<Value> {
+    add_behaviour(hub, &mut spec, old).await?;
+    Ok(json!({
+        "apiVersion": PLACEMENTS.api_version, "kind": PLACEMENTS.kind, "metadata": { "name": namespace }, "spec": spec,
+    }))
+}
+
+/// Writes the Placement, and prints the hub's decision.
+pub(super) async fn store(hub: &Client, namespace: &str, object: &Value) -> anyhow::Result<()> {
+    let path = PLACEMENTS.path(namespace, namespace);
+    let generation = hub.apply(&path, MANAGER, object).await?["metadata"]["generation"].as_i64();
     let deadline = hub.env().clock.now() + DECISION_TIMEOUT;
     loop {
         let status = hub.get(&path).await?.context("the Placement was deleted")?["status"].take();

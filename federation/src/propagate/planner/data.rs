@@ -69,7 +69,13 @@ impl Inputs {
             owners.extend(is_owner.then(|| object.clone()));
             if is_stateful || is_presumed {
                 let home = if is_stateful { self.inherited_home(unit, &template.key) } else { None };
-                objects.push(Stateful { object, deletes_claims: template.holds_data(), is_presumed, home });
+                objects.push(Stateful {
+                    object,
+                    deletes_claims: template.holds_data(),
+                    is_presumed,
+                    home,
+                    follows_claim: false,
+                });
             }
         }
         (objects, owners)

@@ -190,7 +190,7 @@ impl Planner {
         }
     }
 
-    /// Returns whether the member has begun or ceased to purge.
+    /// Returns whether the member has begun or ceased to purge, or has been identified.
     pub(super) fn follow_member(&mut self, name: &str, member: &MemberCluster) -> bool {
         if !self.inputs.peers.contains_key(name) {
             let peer = self.start_worker(name, member);
@@ -215,7 +215,7 @@ impl Planner {
         if is_purging(&old) && member.is_reachable() && complete && peer.link.copies.lock().entries.is_empty() {
             self.release(member);
         }
-        is_purging(&old) != is_purging(member)
+        is_purging(&old) != is_purging(member) || old.cluster.status.cluster_id != member.cluster.status.cluster_id
     }
 
     fn start_worker(&self, name: &str, member: &MemberCluster) -> Peer {

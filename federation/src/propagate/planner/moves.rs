@@ -38,6 +38,8 @@ struct Progress {
     is_leaving: bool,
     /// It is too early to tell which.
     is_unread: bool,
+    /// An adoption waits for the move to be stored.
+    is_adopting: bool,
     awaited: Vec<String>,
     /// A replacement will never run, so no timeout helps.
     is_refused: bool,
@@ -58,13 +60,17 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
             match &entry.want {
                 Want::Wait(_, successor) if **successor == *decision => leaves = true,
                 Want::Keep(Kept::Running(successor) | Kept::Needed(successor)) if **successor == *decision => {}
-                Want::Apply(target) if target.holds_replicas && *target.decision == *decision => {
+                Want::Apply(target)
+                    if (target.holds_replicas || entry.surplus == Some(Surplus::Moving))
+                        && *target.decision == *decision =>
+                {
                     progress.is_unread |= entry.outcome.is_none() && !is_unserved(site, key)
                         || matches!(entry.outcome, Some((State::Pending, _))) && entry.copy.is_some();
                     if entry.surplus != Some(Surplus::Moving) {
                         continue;
                     }
                     progress.is_leaving = true;
+                    progress.is_adopting |= target.adaptation.defers_takeover && entry.copy.is_none();
                 }
                 _ => continue,
             }
@@ -140,6 +146,7 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
             progress.awaited.extend(why.map(|why| format!("{key} in {} ({why})", site.cluster)));
         }
         if !is_replaced {
+            progress.is_refused = true;
             progress.awaited.push(format!("a reachable cluster for {key}"));
         }
     }
@@ -267,6 +274,7 @@ impl Planner {
         for (cluster, key) in &progress.unfenced {
             self.inputs.peers[cluster].link.fence(key);
         }
+        let is_stored = decision.moving;
         let involved = decision.involved().into_iter().filter(|_| decision.divided);
         let (reached, lost): (Vec<_>, Vec<_>) =
             involved.filter_map(|name| self.inputs.peers.get(name)).partition(|peer| peer.member.is_reachable());
@@ -279,6 +287,13 @@ impl Planner {
         }
         // An unreachable cluster may be the one that has replicas to give up.
         if !progress.is_leaving && (unit.moving.is_none() || !lost.is_empty()) {
+            return String::new();
+        }
+        if progress.is_adopting {
+            if !is_stored || unit.moving.is_none() {
+                self.dirty.namespaces.insert(Arc::clone(namespace));
+            }
+            unit.moving.get_or_insert(now);
             return String::new();
         }
         let since = *unit.moving.get_or_insert(now);

@@ -6,6 +6,7 @@ use futures::FutureExt;
 use quorate_env::Backoff;
 use serde_json::{Value, json};
 
+use super::existing::Findings;
 use super::{Inputs, Planner, Unit};
 use crate::client::{Client, Severity, record_event};
 use crate::placement::DECISIONS;
@@ -13,7 +14,8 @@ use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{self, Decision};
 use crate::placement::policy::{Policy, PolicyName};
-use crate::placement::record::Record;
+use crate::placement::record::{Record, Stateful};
+use crate::propagate::homes::Situation;
 use crate::propagate::kinds::ObjectKey;
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
@@ -61,17 +63,18 @@ impl Inputs {
         candidates.into_iter().filter(covers).cloned().collect()
     }
 
-    fn next_decision(&self, namespace: &str, unit: &Unit) -> Option<(Record, Vec<Note>)> {
+    fn next_decision(&self, namespace: &str, unit: &Unit, findings: &mut Findings) -> Option<(Record, Vec<Note>)> {
         let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
         let fresh = Record { decision, ..Record::default() };
-        let previous = unit.decision.as_ref().unwrap_or(&fresh);
+        let renamed = self.follow_renames(unit.decision.as_ref().unwrap_or(&fresh), unit);
+        let previous = &*renamed;
         let (mut record, notes) = match &unit.policy {
             None => (previous.retire(), Vec::new()),
             Some(policy) if policy.invalid.is_some() => {
                 return Some((Record { orphan: unit.orphans, ..unit.decision.clone()? }, unit.notes.clone()));
             }
             Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
-            Some(policy) => self.advance(policy, previous, unit),
+            Some(policy) => self.advance(policy, previous, unit, findings),
         };
         unit.carry_rollout(
             &mut record,
@@ -84,6 +87,7 @@ impl Inputs {
             let (kind, name) = object.split_once('/').unwrap_or_default();
             self.must_remember(&ObjectKey::new(&kind.into(), namespace, name), unit, home)
         });
+        record.identities = self.identities(previous, &record, unit);
         let next = &mut record.decision;
         next.added.retain(|cluster, _| next.clusters.iter().any(|assignment| assignment.name == *cluster));
         for new in next.clusters.iter().filter(|new| !previous.clusters.is_empty() && !previous.assigns(&new.name)) {
@@ -103,13 +107,30 @@ impl Inputs {
         Some((record, notes))
     }
 
-    fn advance(&self, policy: &Policy, previous: &Record, unit: &Unit) -> (Record, Vec<Note>) {
+    fn advance(&self, policy: &Policy, previous: &Record, unit: &Unit, findings: &mut Findings) -> (Record, Vec<Note>) {
         let (namespace, behaviour) = (&previous.namespace, &unit.behaviour);
-        let (stateful, owners) = self.find_data(namespace, unit);
-        // If no cluster has nodes, the copies wait for them in the members.
-        let serving = counts_nodes(namespace, unit).then(|| previous.advance(policy, &self.fleets.serving, &stateful));
-        let serving = serving.filter(|(_, notes)| notes.iter().all(|note| note.reason != "NoCluster"));
-        let (mut record, notes) = serving.unwrap_or_else(|| previous.advance(policy, &self.fleets.all, &stateful));
+        let (mut stateful, owners) = self.find_data(namespace, unit);
+        let decide = |stateful: &[Stateful]| {
+            // If no cluster has nodes, the copies wait for them in the members.
+            let serving =
+                counts_nodes(namespace, unit).then(|| previous.advance(policy, &self.fleets.serving, stateful));
+            let serving = serving.filter(|(_, notes)| notes.iter().all(|note| note.reason != "NoCluster"));
+            serving.unwrap_or_else(|| previous.advance(policy, &self.fleets.all, stateful))
+        };
+
+        let mut decided = decide(&stateful);
+        let templates = self.templates_to_review(namespace, unit, policy);
+        if !templates.is_empty() {
+            let next = decided.0;
+            let sites = self.existing(policy, &next, &templates);
+            let situation = Situation { policy, behaviour, previous, next: &next, sites: &sites };
+            findings.review = situation.review(templates.clone(), &mut stateful);
+            decided = decide(&stateful);
+            findings.warnings = situation.outdated(&templates, &decided.0);
+            findings.templates = templates.into_iter().map(|template| (template.key.clone(), template)).collect();
+        }
+
+        let (mut record, notes) = decided;
         record.owners = owners;
         if record.divided && behaviour.has_dependents_follow() {
             record.assign_ordinal_blocks();
@@ -157,14 +178,24 @@ impl Planner {
         if units.is_empty() {
             self.inputs.units.remove(namespace);
         }
+        let mut has_lookups = false;
         for name in idle {
-            let Some((next, notes)) = self.inputs.next_decision(namespace, &self.inputs.units[namespace][&name]) else {
+            let mut findings = Findings::default();
+            let Some((next, notes)) =
+                self.inputs.next_decision(namespace, &self.inputs.units[namespace][&name], &mut findings)
+            else {
                 continue;
             };
             let policy = self.inputs.policies.object(&name);
             let rest = self.inputs.hub.rest.clone();
+            let old = &self.inputs.units[namespace][&name].findings.review;
+            has_lookups |= !old.lookups.is_empty() || !findings.review.lookups.is_empty();
+            self.dirty.objects.extend(old.blocked.keys().cloned());
+            let warnings = std::mem::take(&mut findings.warnings);
+
             let Some(unit) = self.unit(namespace, &name) else { continue };
             (unit.notes, unit.staging.proposed) = (notes, None);
+            unit.findings = findings;
             unit.trim_staging(namespace);
             let is_limited = !std::mem::take(&mut unit.proposed_limits).is_empty();
             if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
@@ -173,8 +204,11 @@ impl Planner {
             (unit.writing, unit.missing) = (true, false);
             // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
             let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
-            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved || is_limited));
+            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved || is_limited), warnings);
             self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
+        }
+        if has_lookups {
+            self.request_lookups(namespace);
         }
     }
 
@@ -208,7 +242,13 @@ impl Planner {
 }
 
 /// Retries until it succeeds: a write with an unknown fate must not be followed by a different one.
-async fn store(rest: Client, name: Arc<str>, decision: Record, announce: Option<Arc<Value>>) -> Written {
+async fn store(
+    rest: Client,
+    name: Arc<str>,
+    decision: Record,
+    announce: Option<Arc<Value>>,
+    warnings: Vec<String>,
+) -> Written {
     let path = DECISIONS.path("", &name);
     let object = json!({"apiVersion": DECISIONS.api_version, "kind": DECISIONS.kind, "metadata": {"name": name}, "spec": decision});
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
@@ -236,6 +276,9 @@ async fn store(rest: Client, name: Arc<str>, decision: Record, announce: Option<
         };
         let severity = if decision.reason == "FailedOver" { Severity::Warning } else { Severity::Normal };
         record_event(&rest, &policy, severity, &decision.reason, &message).await;
+        if !warnings.is_empty() {
+            record_event(&rest, &policy, Severity::Warning, "OutdatedClaim", &listed(warnings, ". ")).await;
+        }
     }
     Written::Stored(Box::new(decision), stored["metadata"]["generation"].as_i64().unwrap_or_default())
 }

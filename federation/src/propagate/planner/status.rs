@@ -24,8 +24,8 @@ use crate::propagate::template::Template;
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");
 /// The reasons of false conditions that deserve no warning.
-const EXPECTED: [&str; 6] =
-    ["Pending", "DeletionPending", "NotReady", "RolloutPending", "RollingOut", "AwaitingApproval"];
+const EXPECTED: [&str; 7] =
+    ["ClaimsUnknown", "Pending", "DeletionPending", "NotReady", "RolloutPending", "RollingOut", "AwaitingApproval"];
 const RETRY: Duration = Duration::from_millis(500);
 
 impl Inputs {
@@ -41,7 +41,9 @@ impl Inputs {
         report.notes.extend(unit.mistakes.iter().cloned());
         let Some(decision) = &unit.decision else { return Report { state: State::Pending, ..report } };
         let involved = decision.involved();
-        report.ready = !unit.writing && (decision.retired || !involved.is_empty());
+        let obstacles = self.data_obstacles(unit, decision);
+        report.ready = !unit.writing && obstacles.is_empty() && (decision.retired || !involved.is_empty());
+        report.notes.extend(obstacles);
         report.assigned = involved.iter().copied().collect::<Vec<_>>().join(",");
         if !report.ready {
             report.state = State::Pending;

@@ -82,7 +82,10 @@ impl Inputs {
                 let Some((policy, decision)) = unit.settled() else { continue };
                 let adopt = policy.spec.adopt && &*key.name != "default";
                 for cluster in decision.involved() {
-                    targets.entry(cluster.to_owned()).or_insert_with(|| dependency(template, &unit.name, adopt));
+                    targets.entry(cluster.to_owned()).or_insert_with(|| Target {
+                        adaptation: Adaptation { has_default_level: !defaulted.is_empty(), ..Adaptation::default() },
+                        ..dependency(template, &unit.name, adopt)
+                    });
                 }
             }
         } else if &*key.kind == kinds::DEFINITION {
@@ -125,6 +128,10 @@ impl Inputs {
                     defaulted: Arc::clone(defaulted),
                     webhooks: webhooks.clone(),
                     is_awaited,
+                    defers_takeover: policy.spec.adopt
+                        && replicas.is_some()
+                        && decision.divided
+                        && !(decision.moving && unit.moving.is_some()),
                     ..adaptation
                 },
             };
@@ -172,22 +179,30 @@ impl Planner {
             winner.is_some() && template.as_ref().is_some_and(|template| self.inputs.is_stateful(template));
         let is_recorded = |(_, record): (_, &Record)| record.stateful.contains(&key.to_string());
         let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
-        let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
+        let is_unreviewed = winner.zip(template.as_ref()).is_some_and(|(unit, template)| unit.needs_review(template));
+        let is_blocked = winner.is_some_and(|unit| unit.findings.review.blocked.contains_key(key));
+        let needs_decision = (is_unreviewed || is_new && !is_blocked) && winner.is_some_and(|unit| !unit.writing);
         let is_handing_over =
             template.as_ref().is_some_and(|template| self.inputs.replicas_to_take_over(template).is_some());
         let placer = winner.or_else(|| self.inputs.former_claimant(key));
         let held = is_new
+            || is_unreviewed
+            || is_blocked
             || is_handing_over
             || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
-        let defaulted =
-            defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
-        let wanted = placer
+        let defaulted = defaulted
+            .filter(|_| key.is_namespace() || winner.is_some_and(|unit| unit.behaviour.omits_defaults()))
+            .unwrap_or_default();
+        let mut wanted = placer
             .and_then(|unit| self.inputs.staged(key, winner.and(template.as_ref()), &defaulted, unit))
             .unwrap_or_else(|| {
                 let targets =
                     template.as_ref().map(|it| self.inputs.targets(it, &defaulted, winner)).unwrap_or_default();
                 Wanted { targets, ..Wanted::default() }
             });
+        if let Some((_, record)) = winner.and_then(Unit::settled).filter(|(_, record)| !record.stateful.is_empty()) {
+            wanted.untouched.extend(self.inputs.unidentified(record, key));
+        }
         let definition = self.inputs.kind_of(key).and_then(|kind| kind.definition.clone());
         let definition = template.as_ref().map_or(definition, |template| template.kind.definition.clone());
         let placed = wanted.targets.iter().filter(|_| definition.is_some());
@@ -205,6 +220,7 @@ impl Planner {
         let lists = |unit: &Unit| {
             let record = unit.settled().filter(|_| !unit.writing).map(|(_, record)| record);
             record.is_some_and(|it| it.pinned.contains_key(&key.to_string()) || it.stateful.contains(&key.to_string()))
+                || record.is_some() && unit.findings.templates.contains_key(key)
         };
         if needs_decision || template.is_none() && self.inputs.units_of(&key.namespace).any(lists) {
             self.dirty.namespaces.insert(Arc::clone(&key.namespace));

@@ -1,4 +1,5 @@
 mod applications;
+mod existing;
 mod grants;
 mod lab;
 mod late_writes;

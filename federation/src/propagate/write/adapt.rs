@@ -7,7 +7,7 @@ use crate::client::{Error, Request, items, text};
 use crate::placement::stable_hash;
 use crate::propagate::link::{Link, Observed};
 use crate::propagate::render::{self, Target};
-use crate::propagate::template::remove;
+use crate::propagate::template::{POD_SECURITY, remove};
 use crate::propagate::{FIELD_MANAGER, claims, kinds, marks, ordinals, ownership};
 
 /// A copy keeps its offset under any policy, since other ordinals would start without their claims.
@@ -43,6 +43,18 @@ pub(super) fn defer_claim_edits(copy: Option<&Observed>, body: &mut Value) {
             Some(field) if !value.is_null() => field.clone_from(value),
             _ => remove(body, pointer),
         }
+    }
+}
+
+/// The hub's default level could keep the member's own pods out of an adopted Namespace, or weaken a stricter one.
+pub(super) fn keep_security_level(task: &Task, target: &Target, body: &mut Value) {
+    let differs = task.copy.as_ref().is_some_and(|copy| !copy.marks.is_baseline);
+    if target.adaptation.has_default_level
+        && task.is_adopted()
+        && differs
+        && let Some(labels) = body["metadata"]["labels"].as_object_mut()
+    {
+        labels.remove(POD_SECURITY);
     }
 }
 

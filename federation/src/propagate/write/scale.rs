@@ -9,6 +9,13 @@ use crate::propagate::link::{Link, Surplus};
 use crate::propagate::marks::deletes_claims;
 use crate::propagate::render::Target;
 
+/// Whether it is a member's own object with more replicas than its share, and no stored move would hold them.
+pub(super) fn awaits_move(task: &Task, target: &Target) -> bool {
+    let foreign = task.copy.as_ref().filter(|copy| copy.template_uid.is_empty());
+    target.adaptation.defers_takeover
+        && foreign.is_some_and(|copy| copy.replicas.min(target.template.replicas()) > target.replicas)
+}
+
 /// Raises the replicas in `body` to those that must stay, and says why.
 pub(super) async fn hold(
     link: &Link,

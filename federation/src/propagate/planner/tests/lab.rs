@@ -30,6 +30,8 @@ pub(super) struct Lab {
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
     pub fetch: crate::fetch::Fetch,
+    /// The names under which `eu` and `us` have joined.
+    pub names: [&'static str; 2],
     /// Part of the UID of each Cluster.
     joins: u32,
     leader: Option<Planner>,
@@ -58,6 +60,7 @@ impl Lab {
             statuses,
             strains,
             fetch: crate::fetch::without_network(),
+            names: ["eu", "us"],
             joins: 0,
             leader: None,
         }
@@ -85,11 +88,11 @@ impl Lab {
 
     fn show_members(&self, planner: &mut Planner) {
         let mut candidates = Vec::new();
-        for (name, server) in [("eu", &self.eu), ("us", &self.us)] {
+        for (name, (id, server)) in self.names.into_iter().zip([("eu", &self.eu), ("us", &self.us)]) {
             let (rest, is_lost) = (server.rest(), self.lost.contains(name));
             let metadata = json!({"name": name, "uid": format!("{name}-{}", self.joins)});
             let mut cluster = json!({"metadata": metadata, "status": self.statuses[name]});
-            cluster["status"]["clusterID"] = json!(name);
+            cluster["status"]["clusterID"] = self.statuses[name].get("clusterID").cloned().unwrap_or_else(|| json!(id));
             if self.drained.contains(name) {
                 cluster["spec"]["taints"] = json!([{"key": crate::placement::DRAIN_TAINT, "effect": "NoExecute"}]);
             }

@@ -1,0 +1,188 @@
+//! Gathers what the members already have for the review of [`homes`], and recognises clusters by their IDs.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::members::Peer;
+use super::{Inputs, Planner, Unit};
+use crate::members::Reach;
+use crate::placement::decide::Note;
+use crate::placement::policy::Policy;
+use crate::placement::record::Record;
+use crate::propagate::homes::{self, Review, Site};
+use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::template::Template;
+use crate::propagate::{lookup, shares};
+
+/// The most blocked objects that one report explains.
+const NOTES_MAX: usize = 8;
+
+/// What a decision has found out about the objects with data.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// The version of each template that was reviewed. A later one may mount other claims.
+    pub templates: BTreeMap<ObjectKey, Arc<Template>>,
+    pub review: Review,
+    /// Published as Events once the decision is stored.
+    pub warnings: Vec<String>,
+}
+
+impl Unit {
+    pub(super) fn needs_review(&self, template: &Template) -> bool {
+        let is_blocked = self.findings.review.blocked.contains_key(&template.key);
+        self.settled().is_some_and(|(policy, _)| is_blocked || homes::concerns(template, policy))
+            && !self.follows_releases(&template.key.namespace)
+            && (self.writing || self.findings.templates.get(&template.key).is_none_or(|seen| **seen != *template))
+    }
+}
+
+impl Peer {
+    /// Empty until the hub has first reached the member.
+    fn id(&self) -> &str {
+        &self.member.cluster.status.cluster_id
+    }
+
+    fn site(&self, namespace: &str, templates: &[Arc<Template>], is_adoptable: bool) -> Site {
+        let copies = self.link.copies.lock();
+        let holdings = copies.claims.of(namespace).unwrap_or_default();
+
+        let mut objects: BTreeMap<_, _> =
+            within(&copies.lookups, namespace).map(|(key, found)| (key.clone(), found.clone())).collect();
+        for Template { key, kind, .. } in templates.iter().filter(|_| is_adoptable).map(Arc::as_ref) {
+            if let Some(copy) = copies.entries.get(key).and_then(|entry| entry.copy.as_ref()) {
+                objects.insert(key.clone(), lookup::classify(kind, key, copy, &holdings, false));
+            }
+        }
+
+        Site {
+            bound: copies.claims.bound(namespace),
+            is_adoptable,
+            is_reachable: self.member.reach != Reach::Unreachable,
+            objects,
+        }
+    }
+}
+
+impl Inputs {
+    pub(super) fn templates_to_review(&self, namespace: &str, unit: &Unit, policy: &Policy) -> Vec<Arc<Template>> {
+        let mut templates = self.store.templates(namespace);
+        templates.retain(|it| {
+            homes::concerns(it, policy) && self.claimants(it).first().is_some_and(|winner| winner.name == unit.name)
+        });
+        templates
+    }
+
+    /// The members in which the namespace is, was, or may be adopted. A namesake in any other is unrelated.
+    pub(super) fn existing(
+        &self,
+        policy: &Policy,
+        next: &Record,
+        templates: &[Arc<Template>],
+    ) -> BTreeMap<String, Site> {
+        let records = self.records(&next.namespace).chain([next]);
+        let known: BTreeSet<&str> =
+            records.flat_map(|it| it.involved().into_iter().chain(it.former.iter().map(String::as_str))).collect();
+
+        let sites = self.fleets.all.clusters.iter().filter_map(|(name, cluster)| {
+            let is_adoptable = homes::is_adoptable(policy, next, cluster);
+            let peer = self.peers.get(name).filter(|_| is_adoptable || known.contains(name.as_str()))?;
+            Some((name.clone(), peer.site(&next.namespace, templates, is_adoptable)))
+        });
+        sites.collect()
+    }
+
+    /// The record with the present names of its homes.
+    pub(super) fn follow_renames<'a>(&self, record: &'a Record, unit: &Unit) -> Cow<'a, Record> {
+        let has_id = |name: &String, id: &str| {
+            self.peers.get(name).is_some_and(|peer| peer.id() == id && !peer.member.cluster.is_leaving())
+        };
+        let moved = record.identities.iter().filter(|(name, id)| !has_id(name, id));
+        let names: BTreeMap<_, _> =
+            moved.filter_map(|(old, id)| Some((old, self.peers.keys().find(|new| has_id(new, id))?))).collect();
+        if names.is_empty() {
+            return Cow::Borrowed(record);
+        }
+
+        // Names break the ties of a division, so a rename alone could take a replica away from its claim.
+        let mut renamed = record.renamed(&names);
+        for template in self.store.templates(&record.namespace).iter().filter(|it| it.replicas().is_some()) {
+            let object = template.key.to_string();
+            let Some(mut home) = renamed.placed(&object).map(<[_]>::to_vec) else { continue };
+            let new_name = |old: &str| names.get(&old.to_owned()).map_or_else(|| old.to_owned(), |new| (*new).clone());
+            let before = shares::of(template, record, &unit.behaviour).into_iter();
+            let before: BTreeMap<_, _> = before.map(|(cluster, share)| (new_name(cluster), share)).collect();
+
+            if shares::of(template, &renamed, &unit.behaviour)
+                .iter()
+                .any(|(cluster, share)| before.get(*cluster) != Some(share))
+            {
+                for assignment in &mut home {
+                    assignment.weight = before.get(&assignment.name).copied().flatten().unwrap_or_default();
+                }
+                renamed.decision.pinned.insert(object, home);
+            }
+        }
+        Cow::Owned(renamed)
+    }
+
+    /// A recorded ID stays, so that a different cluster of the same name is noticed, unless the data may be left behind.
+    pub(super) fn identities(&self, previous: &Record, next: &Record, unit: &Unit) -> BTreeMap<String, String> {
+        let may_move = unit.policy.as_ref().is_some_and(|policy| policy.spec.move_claims);
+        let identify = |name: &String| {
+            let present = self.peers.get(name).map(Peer::id).filter(|id| !id.is_empty());
+            let others =
+                self.units_of(&next.namespace).filter(|it| it.name != unit.name).filter_map(|it| it.decision.as_ref());
+            let recorded =
+                [previous].into_iter().chain(others).find_map(|it| it.identities.get(name)).map(String::as_str);
+            let id = if may_move { present.or(recorded) } else { recorded.or(present) };
+            Some((name.clone(), id?.to_owned()))
+        };
+        next.homes().into_iter().filter_map(identify).collect()
+    }
+
+    /// The homes of an object whose names now belong to other clusters, or to ones that are not identified.
+    pub(super) fn replaced_homes<'a>(&self, record: &'a Record, object: &str) -> Vec<&'a String> {
+        let home = record.placed(object).unwrap_or_default();
+        let is_replaced = |name: &&String| {
+            self.peers.get(*name).zip(record.identities.get(*name)).is_some_and(|(peer, id)| peer.id() != id)
+        };
+        let replaced: Vec<_> = home.iter().map(|assignment| &assignment.name).filter(is_replaced).collect();
+
+        // Beside its surviving duplicates, an object starts empty in any cluster that is added.
+        if record.divided || replaced.len() == home.len() { replaced } else { Vec::new() }
+    }
+
+    /// The clusters that must be left as they are: a replaced home, and any that could be a missing home by a new name.
+    pub(super) fn unidentified(&self, record: &Record, key: &ObjectKey) -> BTreeSet<String> {
+        let object = key.to_string();
+        let home = record.placed(&object).unwrap_or_default();
+        let replaced = self.replaced_homes(record, &object);
+        let is_missing = !replaced.is_empty() || home.iter().any(|it| !self.peers.contains_key(&it.name));
+
+        let others = self.peers.keys().filter(|name| is_missing && home.iter().all(|it| it.name != **name));
+        others.chain(replaced).cloned().collect()
+    }
+
+    /// Why objects with data are not written.
+    pub(super) fn data_obstacles(&self, unit: &Unit, record: &Record) -> Vec<Note> {
+        let replaced = record.stateful.iter().find_map(|object| {
+            let cluster = self.replaced_homes(record, object).pop()?;
+            let message = format!(
+                "{cluster} is not the cluster that has the data of {object}; join that one under any name, or set \
+                 spec.moveClaims to start without the data"
+            );
+            Some(Note::new("ClusterReplaced", message))
+        });
+        unit.findings.review.blocked.values().take(NOTES_MAX).cloned().chain(replaced).collect()
+    }
+}
+
+impl Planner {
+    pub(super) fn request_lookups(&self, namespace: &str) {
+        for (cluster, peer) in &self.inputs.peers {
+            let keys = self.inputs.units_of(namespace).filter_map(|unit| unit.findings.review.lookups.get(cluster));
+            peer.link.set_lookups(namespace, keys.flatten().collect());
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Placement that starts from the members' claims and running objects.
+
+use serde_json::{Value, json};
+
+use super::lab::Lab;
+use super::server::Server;
+use super::{CLAIMS, LONG, create, create_owned, make_ready, only, stateful_set, with};
+use crate::client::text;
+use crate::propagate::MANAGED_LABEL;
+use crate::propagate::template::POD_SECURITY;
+
+fn divided() -> Value {
+    json!({"strategy": "Divide"})
+}
+
+fn adopting() -> Value {
+    with(divided(), "adopt", json!(true))
+}
+
+fn bind(member: &Server, claim: &str) {
+    member.patch(CLAIMS, "shop", claim, &json!({"status": {"phase": "Bound"}}));
+}
+
+fn mounting(claims: &[&str]) -> Value {
+    let volumes: Vec<_> = claims.iter().map(|claim| json!({"persistentVolumeClaim": {"claimName": claim}})).collect();
+    json!({"template": {"spec": {"volumes": volumes}}})
+}
+
+/// Creates six Jobs that mount `data`. Returns how many of them `eu` and `us` have ever had.
+async fn back_up(lab: &mut Lab) -> [usize; 2] {
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for name in names {
+        lab.hub.patch(
+            "jobs",
+            "shop",
+            name,
+            &json!({"apiVersion": "batch/v1", "kind": "Job", "spec": mounting(&["data"])}),
+        );
+    }
+    lab.settle().await;
+
+    [&lab.eu, &lab.us].map(|member| {
+        let history = member.history();
+        names.iter().filter(|name| history.iter().any(|(_, object)| object["metadata"]["name"] == **name)).count()
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn workloads_that_share_a_claim_run_together_before_it_is_bound() {
+    for move_claims in [false, true] {
+        let mut lab = Lab::new();
+        lab.place("shop", with(divided(), "moveClaims", json!(move_claims))).await;
+        create(&lab.hub, "Deployment", "db", with(mounting(&["data"]), "replicas", json!(1)));
+
+        let jobs = back_up(&mut lab).await;
+        assert_eq!(jobs, lab.copies("deployments", "db").map(|replicas| if replicas == Some(1) { 6 } else { 0 }));
+        assert_eq!((jobs[0] + jobs[1], lab.reasons("shop").len()), (6, 0));
+        lab.depose();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bound_claim_decides_and_an_unread_cluster_is_waited_for() {
+    let mut lab = Lab::new();
+    bind(&lab.us, "data");
+    lab.place("shop", divided()).await;
+    lab.depose();
+    lab.lost.insert("us");
+    assert_eq!(back_up(&mut lab).await, [0, 0]);
+    assert_eq!(lab.reasons("shop")[0], "ClaimsUnknown");
+
+    lab.lost.clear();
+    create(&lab.hub, "Deployment", "db", with(mounting(&["data"]), "replicas", json!(4)));
+    assert_eq!(back_up(&mut lab).await, [0, 6]);
+    assert_eq!(lab.copies("deployments", "db"), [None, Some(4)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_in_two_clusters_block_a_workload_and_what_runs_stays() {
+    let mut lab = Lab::new();
+    bind(&lab.eu, "data");
+    bind(&lab.us, "logs");
+    create(&lab.hub, "Deployment", "db", with(mounting(&["data"]), "replicas", json!(1)));
+    lab.place("shop", divided()).await;
+    let running = lab.eu.get("deployments", "shop", "db").unwrap();
+
+    for name in ["db", "new"] {
+        create(&lab.hub, "Deployment", name, with(mounting(&["data", "logs"]), "replicas", json!(1)));
+    }
+    lab.settle().await;
+    assert_eq!(lab.reasons("shop"), ["ClaimsApart"; 2]);
+    assert_eq!((lab.eu.get("deployments", "shop", "db"), lab.copies("deployments", "new")), (Some(running), [None; 2]));
+
+    lab.hub.set("deployments", "shop", "new", None);
+    create(&lab.hub, "Deployment", "db", mounting(&[]));
+    lab.settle().await;
+    assert_eq!(lab.reasons("shop"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn adopted_replicas_stay_until_their_replacements_are_ready() {
+    let mut lab = Lab::new();
+    lab.place("shop", adopting()).await;
+    for server in [&lab.eu, &lab.hub] {
+        create(server, "Deployment", "web", json!({"replicas": 6}));
+    }
+    for _leader in 0..2 {
+        lab.depose();
+        lab.settle().await;
+        make_ready(&lab.eu, "deployments", "web");
+        assert_eq!(lab.copies("deployments", "web"), [Some(6), Some(3)]);
+    }
+
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn adopted_databases_stay_whole_and_a_smaller_template_is_refused() {
+    let mut lab = Lab::new();
+    for (server, replicas) in [(&lab.eu, 4), (&lab.hub, 2)] {
+        create(server, "StatefulSet", "db", stateful_set(replicas, "Retain"));
+        create(server, "Database", "orders", json!({}));
+    }
+    create_owned(&lab.eu, CLAIMS, "orders-1", "databases", "orders");
+    bind(&lab.eu, "orders-1");
+    bind(&lab.eu, "data-db-0");
+    lab.place("shop", adopting()).await;
+    assert_eq!(lab.reasons("shop"), ["ClaimsPinned", "AdoptionConflict"]);
+
+    create(&lab.hub, "StatefulSet", "db", json!({"replicas": 4}));
+    for _leader in 0..2 {
+        lab.settle().await;
+        lab.depose();
+    }
+    for (plural, name, replicas) in [("statefulsets", "db", 4), ("databases", "orders", 1)] {
+        assert_eq!(lab.copies(plural, name), [Some(replicas), None]);
+        assert_eq!(lab.eu.get(plural, "shop", name).unwrap()["metadata"]["labels"][MANAGED_LABEL], "true");
+        assert!(lab.us.history().iter().all(|(written, _)| written != plural));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adopted_namespace_gets_only_a_level_that_a_user_chose() {
+    let mut lab = Lab::new();
+    let level =
+        |member: &Server| member.get("namespaces", "", "shop").unwrap()["metadata"]["labels"][POD_SECURITY].take();
+    lab.eu.patch("namespaces", "", "shop", &json!({}));
+    lab.place("shop", adopting()).await;
+    assert_eq!([&lab.eu, &lab.us].map(level), [Value::Null, json!("baseline")]);
+
+    lab.hub.patch("namespaces", "", "shop", &json!({"metadata": {"labels": {POD_SECURITY: "baseline"}}}));
+    lab.settle().await;
+    assert_eq!(level(&lab.eu), "baseline");
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_replica_stays_with_its_claim_through_a_rename() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "StatefulSet", "db", stateful_set(3, "Retain"));
+    lab.place("shop", with(divided(), "moveTimeout", json!("1s"))).await;
+    let shares = lab.copies("statefulsets", "db");
+
+    for names in [["us", "eu"], ["paris", "eu"]] {
+        lab.rejoin();
+        lab.names = names;
+        create(&lab.hub, "StatefulSet", "db", json!({"serviceName": names[0]}));
+        lab.settle().await;
+        assert_eq!(lab.copies("statefulsets", "db"), shares);
+        assert_eq!(lab.eu.get("statefulsets", "shop", "db").unwrap()["spec"]["serviceName"], names[0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_cluster_of_the_same_name_gets_a_database_only_with_move_claims() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "StatefulSet", "db", stateful_set(1, "Retain"));
+    lab.place("shop", only("eu")).await;
+    lab.rejoin();
+    lab.eu = Server::default();
+    lab.statuses["eu"]["clusterID"] = json!("rebuilt");
+    lab.pass(LONG).await;
+    assert_eq!((lab.copies("statefulsets", "db"), lab.reasons("shop")), ([None; 2], vec!["ClusterReplaced".into()]));
+
+    lab.place("shop", with(only("eu"), "moveClaims", json!(true))).await;
+    assert_eq!(lab.copies("statefulsets", "db"), [Some(1), None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_back_names_the_outdated_claim() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "StatefulSet", "db", stateful_set(1, "Retain"));
+    for cluster in ["eu", "us", "eu"] {
+        lab.place("shop", with(only(cluster), "moveClaims", json!(true))).await;
+        bind(&lab.eu, "data-db-0");
+    }
+
+    let history = lab.hub.history();
+    let warnings = history.iter().filter(|(_, event)| event["reason"] == "OutdatedClaim");
+    assert_eq!(
+        warnings.map(|(_, event)| text(event, "/message")).collect::<Vec<_>>(),
+        [
+            "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; restore or delete that claim"
+        ]
+    );
+}

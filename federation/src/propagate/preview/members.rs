@@ -1,0 +1,58 @@
+//! Reads what the members have, through the hub and with the caller's own rights there.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::client::{Client, Error, text};
+use crate::propagate::claims::{self, CLAIMS, Member};
+use crate::propagate::homes::Site;
+use crate::propagate::kinds::ObjectKey;
+use crate::propagate::link::{Lookup, Observed};
+use crate::propagate::template::Template;
+use crate::propagate::{Catalog, lookup};
+
+/// One namespace in the members.
+#[derive(Default)]
+pub(super) struct Existing {
+    pub sites: BTreeMap<String, Site>,
+    /// The replicas of the members' own objects, by object and cluster.
+    pub foreign: BTreeMap<ObjectKey, BTreeMap<String, Option<u32>>>,
+}
+
+impl Existing {
+    /// `adopted` are the templates whose namesakes in this member would be taken over.
+    pub(super) async fn read(
+        &mut self,
+        rest: &Client,
+        cluster: &str,
+        namespace: &str,
+        adopted: &[Arc<Template>],
+    ) -> Result<(), Error> {
+        let site = self.sites.entry(cluster.to_owned()).or_default();
+        let claims = rest.list(&CLAIMS, namespace, "").await?.items;
+        let bound = claims.iter().filter_map(|it| Some((text(it, "/metadata/name").to_owned(), claims::binding(it)?)));
+        site.bound = Some(bound.collect());
+        site.is_reachable = true;
+        if adopted.is_empty() {
+            return Ok(());
+        }
+
+        let catalog: Catalog = adopted.iter().map(|it| (Arc::clone(&it.kind.id), Arc::clone(&it.kind))).collect();
+        let holdings = Box::pin(claims::read(&Member { rest, catalog: &catalog }, namespace)).await?;
+        for template in adopted {
+            let Template { key, kind, .. } = &**template;
+            let Some(live) = rest.get(&kind.path(key)).await? else {
+                site.objects.insert(key.clone(), Lookup::NoData);
+                continue;
+            };
+
+            let object = Observed::new(kind, live)?.0;
+            let is_foreign = *object.template_uid != *template.uid;
+            site.objects.insert(key.clone(), lookup::classify(kind, key, &object, &holdings, is_foreign));
+            if is_foreign {
+                self.foreign.entry(key.clone()).or_default().insert(cluster.to_owned(), object.replicas);
+            }
+        }
+        Ok(())
+    }
+}
