@@ -358,6 +358,23 @@ spec:
                             message: a query needs min or max, and these need a query
                           - rule: '!has(self.min) || !has(self.max) || self.min <= self.max'
                             message: min must not exceed max
+              healthCheckExprs:
+                description: >-
+                  When the copies of a kind are ready, in CEL over metadata, spec and status. The first of inProgress,
+                  failed and current that is true decides.
+                type: array
+                maxItems: 64
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [apiVersion, kind]
+                items:
+                  type: object
+                  required: [apiVersion, kind, current]
+                  properties:
+                    apiVersion: {type: string, maxLength: 320, pattern: '^(v1|[a-z0-9.-]+/[a-z0-9]+)$', description: Only the group counts.}
+                    kind: {type: string, minLength: 1, maxLength: 63}
+                    current: {type: string, minLength: 1, maxLength: 2048}
+                    inProgress: {type: string, minLength: 1, maxLength: 2048}
+                    failed: {type: string, minLength: 1, maxLength: 2048}
               lostWithoutNodes:
                 description: A cluster without a ready node counts as lost, for failover.
                 type: boolean

@@ -9,6 +9,7 @@ pub mod decide;
 pub mod decision;
 pub mod divide;
 pub mod fleet;
+pub(crate) mod health_rule;
 pub(crate) mod limits;
 pub mod policy;
 pub(crate) mod quota;

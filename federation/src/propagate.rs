@@ -27,6 +27,7 @@ mod ownership;
 mod planner;
 pub mod preview;
 mod rbac;
+mod readiness;
 mod release;
 mod render;
 pub mod report;

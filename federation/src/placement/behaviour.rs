@@ -2,11 +2,13 @@
 //!
 //! Each is off when it is absent, so a Placement that an earlier release stored keeps its meaning.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::health_rule::HealthRule;
 use super::policy::{Filter, Period};
 use super::rollout::Strategy;
 use crate::client::text;
@@ -26,6 +28,7 @@ pub(crate) struct Behaviour {
     pub allow_cluster_objects: bool,
     run_in_each_cluster: Vec<Filter>,
     pub rollout: Option<Strategy>,
+    pub health_check_exprs: Vec<Arc<HealthRule>>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]

@@ -47,7 +47,7 @@ const NEVER_COPIED: [&str; 18] = [
     "Workload",
 ];
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
     /// As kubectl prints it: "deployment.apps", "secret".
     pub id: Arc<str>,
@@ -165,6 +165,16 @@ impl Kind {
             merges_status: status.is_some() && !is_export,
             definition: (!is_export).then(|| text(definition, "/metadata/name").into()),
         })
+    }
+
+    /// The same kind, read and written as another `apiVersion`.
+    pub(super) fn in_version(self: &Arc<Self>, api_version: &str) -> Arc<Self> {
+        if self.resource.api_version == api_version {
+            return Arc::clone(self);
+        }
+        let mut kind = Self::clone(self);
+        kind.resource.api_version = api_version.to_owned().into();
+        Arc::new(kind)
     }
 
     pub fn path(&self, key: &ObjectKey) -> String {

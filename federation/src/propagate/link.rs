@@ -145,7 +145,7 @@ impl Observed {
             marks: Marks::of(kind, &meta, object),
             status: Value::Null,
         };
-        if kind.merges_status || &*kind.id == kinds::QUOTA {
+        if kind.merges_status || kind.definition.is_some() || &*kind.id == kinds::QUOTA {
             observed.status = object["status"].take();
         }
         for pointer in ["/status", "/metadata/managedFields", "/metadata/resourceVersion", "/metadata/generation"] {

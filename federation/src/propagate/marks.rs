@@ -38,6 +38,8 @@ pub(super) struct Marks {
     /// It has no replicas, or is suspended.
     pub is_idle: bool,
     pub is_fenced: bool,
+    /// An Ingress or Service that serves only once it has an address.
+    pub is_load_balancer: bool,
     /// It is labelled with the Pod Security level `baseline`.
     pub is_baseline: bool,
     pub has_finalizers: bool,
@@ -81,6 +83,8 @@ impl Marks {
             is_idle: stop_field(kind).is_some_and(|(field, stopped)| object["spec"][field] == stopped),
             is_fenced: fencing::is_decorated(object),
             is_baseline: meta.labels.get(POD_SECURITY).is_some_and(|level| level == "baseline"),
+            is_load_balancer: &*kind.id == "ingress.networking.k8s.io"
+                || &*kind.id == kinds::SERVICE && object["spec"]["type"] == "LoadBalancer",
             has_finalizers: !meta.finalizers.is_empty(),
             runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
             scale: scale

@@ -29,35 +29,14 @@ pub(super) struct Part<'a> {
     /// The status describes the template's present generation.
     pub current: bool,
     pub replicas: u64,
+    /// Set only for a merge, which prefers the status of a copy that is not.
+    pub is_ready: bool,
     /// Null if there is no copy, or the cluster is unreachable.
     pub status: &'a Value,
 }
 
 pub(super) fn count(status: &Value, field: &str) -> u64 {
     status[field].as_u64().unwrap_or_default()
-}
-
-pub(super) fn is_ready(kind: &str, part: &Part<'_>) -> bool {
-    let has = |field, wanted| count(part.status, field) >= wanted;
-    let is_true = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
-    part.current
-        && match kind {
-            "deployment.apps" => has("availableReplicas", part.replicas) && has("updatedReplicas", part.replicas),
-            "statefulset.apps" | "replicaset.apps" | "replicationcontroller" => has("readyReplicas", part.replicas),
-            "daemonset.apps" => has("numberAvailable", count(part.status, "desiredNumberScheduled")),
-            "pod" => part.status["phase"] == "Succeeded" || items(part.status, "/conditions").iter().any(is_true),
-            _ => !items(part.status, "/conditions").iter().any(|condition| denies_readiness(part.status, condition)),
-        }
-}
-
-/// By the conventions of custom resources. One that has none of these conditions counts as ready.
-fn denies_readiness(status: &Value, condition: &Value) -> bool {
-    let generations = condition["observedGeneration"].as_i64().zip(status["observedGeneration"].as_i64());
-    match text(condition, "/type") {
-        "Ready" | "Available" => condition["status"] != "True" || generations.is_some_and(|(own, all)| own < all),
-        "Stalled" | "Reconciling" => condition["status"] == "True",
-        _ => false,
-    }
 }
 
 /// A divided workload's claim binds only where its pods run, so the unused copies say nothing about it.
@@ -131,13 +110,45 @@ pub(super) fn merge(template: &Template, previous: &Value, parts: &[Part<'_>], u
     status
 }
 
+/// Shows a failed rollout on a workload, or takes that back. `failure` is a message and a time.
+pub(super) fn show_failure(template: &Template, status: &mut Value, failure: Option<(String, String)>) {
+    const PREFIX: &str = "staged rollout: ";
+    if template.kind.resource.group() != "apps" || !status.is_object() {
+        return;
+    }
+
+    let mut conditions = items(status, "/conditions").to_vec();
+    conditions.retain(|condition| !text(condition, "/message").starts_with(PREFIX));
+    if let Some((message, time)) = failure {
+        let mut condition = json!({
+            "type": "Stalled", "status": "True", "reason": "ProgressDeadlineExceeded",
+            "message": format!("{PREFIX}{message}"), "lastTransitionTime": time,
+        });
+        // Clients read this condition only of an observed generation. For other kinds they would take that for success.
+        if &*template.kind.id == "deployment.apps" {
+            condition["type"] = json!("Progressing");
+            condition["status"] = json!("False");
+            condition["lastUpdateTime"] = json!(time);
+            status["observedGeneration"] = json!(template.generation);
+        }
+        conditions.retain(|other| other["type"] != condition["type"]);
+        conditions.push(condition);
+    }
+
+    if conditions.is_empty() {
+        remove(status, "/conditions");
+    } else {
+        status["conditions"] = Value::Array(conditions);
+    }
+}
+
 /// Orders the parts from the one that needs the most attention to the one that needs the least.
 fn progress(kind: &str, part: &Part<'_>) -> (u8, bool, bool) {
     let status = part.status;
     let is_failure = |condition: &Value| condition["type"] == "Failed" && condition["status"] == "True";
     let failed = status["phase"] == "Failed" || items(status, "/conditions").iter().any(is_failure);
     let stage = if failed { 0 } else { 1 + u8::from(is_finished(kind, status) || status["phase"] == "Bound") };
-    (stage, is_ready(kind, part), status["currentRevision"] == status["updateRevision"])
+    (stage, part.is_ready, status["currentRevision"] == status["updateRevision"])
 }
 
 /// The API server refuses a Job status that goes back, which a change of the reporting cluster could cause, or a member
@@ -156,7 +167,8 @@ fn translate_generation(holder: &mut Value, observed: &Value) {
     if observed.is_null() {
         remove(holder, "/observedGeneration");
     } else if let Some(field) = holder.get_mut("observedGeneration") {
-        field.clone_from(observed);
+        // Some operators declare it as a string.
+        *field = if field.is_string() && observed.is_number() { json!(observed.to_string()) } else { observed.clone() };
     }
 }
 
@@ -252,8 +264,13 @@ mod tests {
     /// Each member is its wanted, existing and ready replicas. Returns the existing and ready replicas on the hub.
     fn counts(total: u32, members: &[(u64, u64, u64)]) -> (u64, u64) {
         let statuses: Vec<_> = members.iter().map(|row| json!({"replicas": row.1, "readyReplicas": row.2})).collect();
-        let part =
-            |(row, status): (&(u64, u64, u64), _)| Part { cluster: "eu", current: true, replicas: row.0, status };
+        let part = |(row, status): (&(u64, u64, u64), _)| Part {
+            is_ready: false,
+            cluster: "eu",
+            current: true,
+            replicas: row.0,
+            status,
+        };
         let parts: Vec<_> = members.iter().zip(&statuses).map(part).collect();
         let status = merge(&template("deployment.apps", json!({"replicas": total})), &json!({}), &parts, 0);
         (count(&status, "replicas"), count(&status, "readyReplicas"))
@@ -276,8 +293,8 @@ mod tests {
         let good = json!({"observedGeneration": 30, "conditions": available("True")});
         let bad = json!({"observedGeneration": 40, "conditions": available("False")});
         let merged = |current| {
-            let eu = Part { cluster: "eu", current: true, replicas: 1, status: &good };
-            let us = Part { cluster: "us", current, replicas: 1, status: &bad };
+            let eu = Part { is_ready: false, cluster: "eu", current: true, replicas: 1, status: &good };
+            let us = Part { is_ready: false, cluster: "us", current, replicas: 1, status: &bad };
             merge(&template("deployment.apps", json!({"replicas": 2})), &json!({"observedGeneration": 6}), &[eu, us], 0)
         };
         let conditions = json!([{"type": "Available", "status": "False", "message": "us: pods"}]);
@@ -290,7 +307,8 @@ mod tests {
         let ended = |how| json!({"conditions": [{"type": how, "status": "True"}]});
         let (complete, failed, active) = (ended("Complete"), ended("Failed"), json!({"active": 1}));
         let merged = |statuses: [&Value; 2]| {
-            let parts = statuses.map(|status| Part { cluster: "eu", current: true, replicas: 0, status });
+            let parts =
+                statuses.map(|status| Part { is_ready: false, cluster: "eu", current: true, replicas: 0, status });
             merge(&template("job.batch", json!({})), &json!({}), &parts, 0)
         };
         assert_eq!(merged([&complete, &Value::Null]), json!({}));

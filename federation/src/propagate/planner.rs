@@ -15,6 +15,7 @@ mod releases;
 mod review;
 mod revisions;
 mod rollouts;
+mod scales;
 mod schedule;
 mod status;
 mod targets;
@@ -362,6 +363,7 @@ impl Planner {
             self.schedule(&namespace);
             self.review_mistakes(&namespace);
             self.take_first_revisions(&namespace);
+            self.read_first_scales(&namespace);
             self.dirty_objects_of(&namespace);
             self.dirty.reports.insert(namespace);
         }

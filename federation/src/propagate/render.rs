@@ -12,6 +12,7 @@ use super::kinds::{ObjectKey, pod_spec};
 use super::template::{Template, remove};
 use crate::client::text;
 use crate::fencing::NO_PODS_ANNOTATION;
+use crate::placement::health_rule::HealthRule;
 use crate::placement::policy::Override;
 use crate::placement::{FALLBACK_ANNOTATION, stable_hash};
 
@@ -94,6 +95,9 @@ pub(super) struct Adaptation {
     pub defers_takeover: bool,
     /// A Namespace whose Pod Security level no user has chosen.
     pub has_default_level: bool,
+    pub health_rule: Option<Arc<HealthRule>>,
+    /// Its definition has a status, as a subresource or in the schema.
+    pub declares_status: bool,
 }
 
 impl Target {

@@ -1,11 +1,14 @@
 //! The status of a PlacementDecision, and the conditions of a policy that follow from those.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::kinds::{ObjectKey, within};
 use super::link::{Copies, Entry, Kept, Listing, Step, Surplus, Want};
 use super::merge::{self, Part};
+use super::readiness::{self, Readiness};
 use crate::client::{condition, items};
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
@@ -17,6 +20,8 @@ const COPIES_MAX: usize = 200;
 const MESSAGE_MAX: usize = 500;
 /// The notes about parts that the application lacks, although the policy is met.
 const INCOMPLETE: [&str; 4] = ["ClaimsUnknown", "ClusterObjectsNotAllowed", "ServiceWithoutEndpoints", "QuotaExceeded"];
+/// The note about the first copy without evidence of its health. It explains the condition `Ready`.
+const HEALTH_UNKNOWN: &str = "HealthUnknown";
 /// The notes that say where a rollout stands, from the one that needs the most attention.
 pub(super) const ROLLOUT_REASONS: [&str; 7] =
     ["RolledBack", "RolloutPaused", "RolloutBlocked", "AwaitingApproval", "RollingOut", "RolloutPending", "RolledOut"];
@@ -79,6 +84,8 @@ pub(super) struct Site<'a> {
     pub copies: &'a Copies,
     /// The replacements that old copies wait for.
     pub awaited: &'a str,
+    /// The objects that have a status in some cluster.
+    pub reported: &'a BTreeSet<ObjectKey>,
 }
 
 /// The cluster's part of an object that has a target there.
@@ -86,12 +93,19 @@ pub(super) fn part<'a>(cluster: &'a str, entry: &'a Entry, reachable: bool) -> P
     let (copy, target) = (entry.copy.as_deref(), entry.target());
     // A workload's controller always reports a generation; others may not.
     let tracked = target.is_some_and(|target| target.template.kind.resource.group() == "apps");
-    let observed = copy.is_none_or(|copy| {
-        copy.status["observedGeneration"].as_i64().map_or(!tracked, |observed| observed >= copy.generation)
+    // Without the subresource, each write of the status raises the generation.
+    let has_subresource = target.is_none_or(|target| target.template.kind.merges_status);
+    let observed = copy.filter(|_| has_subresource).is_none_or(|copy| {
+        let observed = &copy.status["observedGeneration"];
+        observed
+            .as_i64()
+            .or_else(|| observed.as_str()?.parse().ok())
+            .map_or(!tracked, |observed| observed >= copy.generation)
     });
     let live = copy.filter(|_| entry.is_applied()).and_then(|copy| copy.replicas);
     Part {
         cluster,
+        is_ready: false,
         current: entry.is_applied() && observed,
         replicas: live.or(target.and_then(|target| target.replicas)).unwrap_or_default().into(),
         status: copy.filter(|_| reachable).map_or(&Value::Null, |copy| &copy.status),
@@ -173,10 +187,15 @@ impl Report {
             let (state, message) = state(site, key, entry);
             let is_workload = entry.target().is_some_and(|target| target.template.is_workload());
             let part = part(cluster, entry, site.lost.is_none());
-            if entry.target().is_some() {
-                let has_readiness = entry.target().is_some_and(|target| target.template.can_be_pinned());
-                self.ready &= state == State::Existing
-                    || state == State::Applied && (!has_readiness || merge::is_ready(&key.kind, &part));
+            if entry.target().is_some() && state != State::Existing {
+                let readiness =
+                    (state == State::Applied).then(|| readiness::assess(entry, &part, site.reported.contains(key)));
+                self.ready &= readiness == Some(Readiness::Ready);
+                if let Some(Readiness::Unknown(why)) = readiness
+                    && self.notes.iter().all(|note| note.reason != HEALTH_UNKNOWN)
+                {
+                    self.notes.push(Note::new(HEALTH_UNKNOWN, format!("{key} in {cluster}: {why}")));
+                }
             }
             if state > summary.state {
                 summary.state = state;
@@ -226,6 +245,7 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
     let notes = reports.iter().flat_map(|(namespace, report)| report.notes.iter().map(move |note| (*namespace, note)));
     let (rollouts, notes): (Vec<_>, Vec<_>) = notes.partition(|(_, note)| ROLLOUT_REASONS.contains(&&*note.reason));
     let (gaps, notes): (Vec<_>, Vec<_>) = notes.into_iter().partition(|(_, note)| INCOMPLETE.contains(&&*note.reason));
+    let (unknown, notes): (Vec<_>, Vec<_>) = notes.into_iter().partition(|(_, note)| note.reason == HEALTH_UNKNOWN);
     let messages =
         |notes: &[(&str, &Note)]| listed(notes.iter().map(|(namespace, note)| place(namespace, &note.message)), ". ");
     let (scheduled, why) = match (&policy.invalid, notes.first()) {
@@ -244,7 +264,7 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
     let mut conditions = vec![
         condition(before, "Scheduled", scheduled == "Scheduled", scheduled, &why, now),
         condition(before, "Applied", state == State::Applied, &format!("{state:?}"), &problems, now),
-        condition(before, "Ready", ready, if ready { "Ready" } else { "NotReady" }, "", now),
+        condition(before, "Ready", ready, if ready { "Ready" } else { "NotReady" }, &messages(&unknown), now),
     ];
     conditions
         .extend(gaps.first().map(|(_, gap)| condition(before, "Complete", false, &gap.reason, &messages(&gaps), now)));
@@ -258,7 +278,7 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
     let clusters = reports.iter().flat_map(|(_, report)| report.assigned.split(',')).filter(|name| !name.is_empty());
     json!({
         "observedGeneration": policy.generation,
-        "clusters": listed(clusters.collect::<std::collections::BTreeSet<_>>(), ","),
+        "clusters": listed(clusters.collect::<BTreeSet<_>>(), ","),
         "namespaces": reports.iter().filter(|(namespace, report)| !RELEASE_SCOPES.contains(namespace) && !report.assigned.is_empty()).count(),
         "conditions": conditions,
     })

@@ -1,16 +1,16 @@
 //! Whether the clusters that run a new revision are healthy with it.
 
-use std::collections::BTreeMap;
-
-use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Inputs, Unit};
+use crate::client::items;
 use crate::members::Reach;
 use crate::placement::decide::listed;
 use crate::placement::rollout::Progress;
-use crate::propagate::kinds::{self, ObjectKey};
+use crate::propagate::kinds::{self, Kind, ObjectKey, within};
 use crate::propagate::link::Entry;
-use crate::propagate::merge::{self, Part, count};
+use crate::propagate::merge::{Part, count};
+use crate::propagate::readiness::{self, Readiness};
 use crate::propagate::report::{self, State};
 use crate::propagate::rollout::revision::{Version, key_of};
 use crate::propagate::template::Template;
@@ -21,8 +21,8 @@ pub(super) type Proven = BTreeMap<(String, ObjectKey), u64>;
 
 #[derive(Debug)]
 pub(super) enum Health {
-    /// The hub has not read a member, or may not write to it.
-    Unknown,
+    /// The hub has not read a member, or may not write to it; or these changed objects give no evidence.
+    Unknown(Option<String>),
     Healthy,
     /// With the objects that are not, as `KIND/NAME`.
     Unhealthy(String, Vec<String>),
@@ -31,16 +31,15 @@ pub(super) enum Health {
 /// Unlike for readiness, the old pods must be gone: they keep a workload available however bad the new ones are.
 fn is_rolled_out(template: &Template, part: &Part<'_>) -> bool {
     let (strategy, has) = (&template.body["spec"]["updateStrategy"], |field| count(part.status, field));
-    merge::is_ready(&template.key.kind, part)
-        && match &*template.key.kind {
-            "deployment.apps" => has("replicas") <= has("updatedReplicas"),
-            _ if strategy["type"] == "OnDelete" => true,
-            kinds::STATEFUL_SET => {
-                has("updatedReplicas").saturating_add(count(&strategy["rollingUpdate"], "partition")) >= part.replicas
-            }
-            "daemonset.apps" => has("updatedNumberScheduled") >= has("desiredNumberScheduled"),
-            _ => true,
+    match &*template.key.kind {
+        "deployment.apps" => has("replicas") <= has("updatedReplicas"),
+        _ if strategy["type"] == "OnDelete" => true,
+        kinds::STATEFUL_SET => {
+            has("updatedReplicas").saturating_add(count(&strategy["rollingUpdate"], "partition")) >= part.replicas
         }
+        "daemonset.apps" => has("updatedNumberScheduled") >= has("desiredNumberScheduled"),
+        _ => true,
+    }
 }
 
 /// The ready and the wanted pods of a built-in workload.
@@ -53,39 +52,71 @@ fn pods(template: &Template, part: &Part<'_>) -> Option<(u64, u64)> {
 }
 
 /// `proven` is the copy's entry in [`Proven`].
-fn problem(entry: &Entry, template: &Template, proven: &mut Option<u64>) -> Option<String> {
-    let part = report::part("", entry, true);
-    let counts = pods(template, &part);
+fn assess(entry: &Entry, template: &Template, is_reported: bool, proven: &mut Option<u64>) -> Readiness {
     match &entry.outcome {
-        Some((State::Foreign, _)) if !template.can_be_pinned() => return None,
-        Some((State::Failed | State::Foreign, message)) => return Some(message.to_string()),
+        Some((State::Foreign, _)) if !template.can_be_pinned() => return Readiness::Ready,
+        Some((State::Failed | State::Foreign, message)) => return Readiness::NotReady(message.to_string()),
         Some((State::Applied, _)) => {}
         _ if proven.is_some() => {}
-        Some((_, message)) if !message.is_empty() => return Some(message.to_string()),
-        _ => return Some("not written".to_owned()),
+        Some((_, message)) if !message.is_empty() => return Readiness::NotReady(message.to_string()),
+        _ => return Readiness::NotReady("not written".to_owned()),
     }
-    let is_healthy = match (*proven, counts) {
-        _ if !template.can_be_pinned() => true,
-        (Some(proven), Some((ready, wanted))) => ready >= wanted.min(proven),
-        (Some(_), None) => merge::is_ready(&template.key.kind, &Part { current: true, ..part }),
-        (None, _) => is_rolled_out(template, &part),
+
+    let has_rule = entry.target().is_some_and(|target| target.adaptation.health_rule.is_some());
+    let mut part = report::part("", entry, true);
+    if let Some(proven) = *proven {
+        part.current = true;
+        if template.kind.definition.is_some() && !has_rule {
+            part.replicas = part.replicas.min(proven);
+        }
+    }
+    let counts = pods(template, &part).filter(|_| !has_rule);
+    let readiness = match (readiness::assess(entry, &part, is_reported), counts) {
+        (readiness, None) => readiness,
+        (_, Some((ready, wanted))) if proven.is_some_and(|proven| ready >= wanted.min(proven)) => Readiness::Ready,
+        (Readiness::Ready, _) if proven.is_none() && is_rolled_out(template, &part) => Readiness::Ready,
+        (_, Some((ready, wanted))) if ready < wanted => Readiness::NotReady(format!("{ready} of {wanted} ready")),
+        _ => Readiness::NotReady("its new pods are not ready".to_owned()),
     };
-    if is_healthy {
-        *proven = (*proven).max(Some(counts.map_or(0, |(ready, wanted)| ready.min(wanted))));
-        return None;
+
+    if readiness == Readiness::Ready {
+        *proven = (*proven).max(Some(counts.map_or(part.replicas, |(ready, wanted)| ready.min(wanted))));
     }
-    let status = entry.copy.as_ref().map_or(&Value::Null, |copy| &copy.status);
-    Some(match counts {
-        Some((ready, wanted)) if ready < wanted => format!("{ready} of {wanted} ready"),
-        Some(_) if !status.is_null() => "its new pods are not ready".to_owned(),
-        _ => "not ready".to_owned(),
-    })
+    readiness
 }
 
 impl Inputs {
+    pub(super) fn declares_status(&self, kind: &Kind) -> bool {
+        let definition = kind
+            .definition
+            .as_ref()
+            .and_then(|name| self.store.get(&ObjectKey::new(&kinds::DEFINITION.into(), "", name)));
+        definition.is_some_and(|definition| {
+            let mut versions = items(&definition.template.body, "/spec/versions").iter();
+            versions.any(|version| version.pointer("/schema/openAPIV3Schema/properties/status").is_some())
+        }) || kind.merges_status
+    }
+
+    /// The objects that have a status in some cluster, although their kinds declare none.
+    pub(super) fn reported(&self, namespace: &str) -> BTreeSet<ObjectKey> {
+        let is_reported = |entry: &Entry| {
+            entry.target().is_none_or(|target| !target.adaptation.declares_status)
+                && entry.copy.as_ref().is_some_and(|copy| readiness::has_status(&copy.status))
+        };
+
+        let mut reported = BTreeSet::new();
+        for peer in self.peers.values() {
+            let copies = peer.link.copies.lock();
+            reported.extend(
+                within(&copies.entries, namespace).filter(|(_, entry)| is_reported(entry)).map(|(key, _)| key.clone()),
+            );
+        }
+        reported
+    }
+
     /// Earlier stages count too while they can be reached, since a fault may take time to show.
     pub(super) fn health(&self, namespace: &str, unit: &Unit, progress: &Progress, proven: &mut Proven) -> Health {
-        let Some(revision) = unit.revision(progress.latest) else { return Health::Unknown };
+        let Some(revision) = unit.revision(progress.latest) else { return Health::Unknown(None) };
         let runs_latest = |cluster: &&String| progress.updated.get(*cluster) == Some(&progress.latest);
         if !progress.members.is_empty() && !progress.members.iter().any(|cluster| runs_latest(&cluster)) {
             return Health::Unhealthy(
@@ -94,6 +125,8 @@ impl Inputs {
             );
         }
         let keys: Vec<_> = revision.objects.keys().map(|object| key_of(namespace, object)).collect();
+        let reported = self.reported(namespace);
+        let mut unknown = Vec::new();
         let (mut problems, mut failing) = (Vec::new(), Vec::new());
         for (cluster, peer) in self.peers.iter().filter(|(cluster, _)| runs_latest(cluster)) {
             if peer.member.reach == Reach::Unreachable {
@@ -103,7 +136,7 @@ impl Inputs {
             let is_held = self.hub.restore.lock().holds(&peer.link.uid);
             let copies = peer.link.copies.lock();
             if is_held || peer.member.reach == Reach::Unknown || !copies.is_read() {
-                return Health::Unknown;
+                return Health::Unknown(None);
             }
             for key in &keys {
                 let Some((entry, target)) = copies.entries.get(key).and_then(|it| Some((it, it.target()?))) else {
@@ -111,13 +144,24 @@ impl Inputs {
                 };
                 let id = (cluster.clone(), key.clone());
                 let mut replicas = proven.get(&id).copied();
-                let found = problem(entry, &target.template, &mut replicas);
-                failing.extend(found.is_some().then(|| key.to_string()));
-                problems.extend(found.map(|problem| format!("{key} in {cluster} ({problem:.300})")));
+                match assess(entry, &target.template, reported.contains(key), &mut replicas) {
+                    Readiness::NotReady(why) => {
+                        failing.push(key.to_string());
+                        problems.push(format!("{key} in {cluster} ({why:.300})"));
+                    }
+                    Readiness::Unknown(why) if unit.is_changing(&target.template) || replicas.is_some() => {
+                        unknown.push(format!("{key} in {cluster} ({why})"))
+                    }
+                    Readiness::Unknown(_) | Readiness::Ready => {}
+                }
                 proven.extend(replicas.map(|replicas| (id, replicas)));
             }
         }
-        if problems.is_empty() { Health::Healthy } else { Health::Unhealthy(listed(problems, ", "), failing) }
+
+        if !problems.is_empty() {
+            return Health::Unhealthy(listed(problems, ", "), failing);
+        }
+        if unknown.is_empty() { Health::Healthy } else { Health::Unknown(Some(listed(unknown, ", "))) }
     }
 
     /// The workloads with new pod templates, if the clusters that run the latest revision have no replica of any.

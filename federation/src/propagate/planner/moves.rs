@@ -10,13 +10,13 @@ use serde_json::Value;
 
 use super::members::Peer;
 use super::{Inputs, Planner, Unit};
-use crate::client::{items, text};
 use crate::members::Reach;
 use crate::placement::decide::listed;
 use crate::placement::policy::PolicyName;
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Copies, Entry, Kept, Listing, SCALE_DOWN_LAG, Surplus, Want};
 use crate::propagate::merge;
+use crate::propagate::readiness::{self, Readiness};
 use crate::propagate::render::Target;
 use crate::propagate::report::{self, State};
 
@@ -128,7 +128,7 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
                 _ if !site.is_reachable => Some("unreachable".to_owned()),
                 _ if needs_all && target.unplaced > 0 => Some(format!("{} replicas fit no cluster", target.unplaced)),
                 Some(State::Applied) => {
-                    unready(key, entry, target, &old).or_else(|| unsettled(site, key, target)).or_else(|| {
+                    unready(entry, target, &old).or_else(|| unsettled(site, key, target)).or_else(|| {
                         is_unfenced(site, entry).then(|| {
                             progress.unfenced.push((site.cluster.to_owned(), key.clone()));
                             "the hub's new leader has not written it".to_owned()
@@ -183,30 +183,26 @@ fn is_unfenced(site: &Site<'_>, entry: &Entry) -> bool {
 }
 
 /// Why an applied copy cannot take over from the old ones, if it cannot.
-fn unready(key: &ObjectKey, entry: &Entry, target: &Target, old: &[&Value]) -> Option<String> {
+fn unready(entry: &Entry, target: &Target, old: &[&Value]) -> Option<String> {
     let mut part = report::part("", entry, true);
     if entry.surplus.is_some() {
         part.replicas = target.replicas.unwrap_or_default().into();
     }
-    // A custom resource is held to the signs of readiness that its operator gives in the old cluster.
-    let is_serving = |status: &Value| {
-        let is_up = |it: &Value| matches!(text(it, "/type"), "Ready" | "Available") && it["status"] == "True";
-        items(status, "/conditions").iter().any(is_up)
-    };
+
+    // Without a rule, a custom resource is also held to the ready replicas that its operator shows in the old cluster.
     let ready = merge::count(part.status, "readyReplicas");
-    let lags = |old: &&Value| {
-        let wanted = if target.replicas.is_some() { part.replicas } else { u64::MAX };
-        is_serving(old) && !is_serving(part.status) && wanted > 0
-            || ready < wanted && ready < merge::count(old, "readyReplicas")
-    };
-    let is_ready = match target.template.kind.definition {
-        Some(_) => !old.iter().any(lags),
-        None => target.template.finished || merge::is_ready(&key.kind, &part),
-    };
-    (!is_ready).then(|| match target.replicas {
-        Some(_) => format!("{ready} of {} ready", part.replicas),
-        None => "not ready".to_owned(),
-    })
+    let wanted = if target.replicas.is_some() { part.replicas } else { u64::MAX };
+    let has_no_rule = target.adaptation.health_rule.is_none();
+    let is_custom = target.template.kind.definition.is_some();
+    let lags = is_custom && has_no_rule && old.iter().any(|old| ready < wanted.min(merge::count(old, "readyReplicas")));
+
+    match readiness::assess(entry, &part, old.iter().copied().any(readiness::has_status)) {
+        _ if target.template.finished || is_custom && wanted == 0 => None,
+        Readiness::Ready => lags.then(|| format!("{ready} ready replicas")),
+        // No client loses an address that the old copies never had.
+        Readiness::Unknown(_) if !is_custom && has_no_rule && !old.iter().copied().any(readiness::has_address) => None,
+        Readiness::NotReady(why) | Readiness::Unknown(why) => Some(why),
+    }
 }
 
 impl Inputs {

@@ -19,7 +19,7 @@ use crate::propagate::rollout::revision::{self, PARTS_MAX, Revision};
 use crate::propagate::template::Template;
 
 /// How long a namespace must stay unchanged, so that the objects of one `helm upgrade` share a revision.
-const QUIET: Duration = Duration::from_secs(2);
+pub(super) const QUIET: Duration = Duration::from_secs(2);
 /// How long further changes can put a revision off.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -58,7 +58,7 @@ pub(super) async fn load(hub: &Client, progress: &Progress) -> Result<Staging, E
 }
 
 impl Inputs {
-    fn staged_templates(&self, namespace: &str, unit: &Unit) -> Vec<Arc<Template>> {
+    pub(super) fn staged_templates(&self, namespace: &str, unit: &Unit) -> Vec<Arc<Template>> {
         let mut templates = self.store.templates(namespace);
         templates
             .retain(|it| unit.stages(it) && self.claimants(it).first().is_some_and(|winner| winner.name == unit.name));
@@ -91,9 +91,17 @@ impl Inputs {
                 && is_new_to(latest)
                 && self.is_stateful(template)
         };
+
+        let mut revision = Revision::take(&objects, good.map(Arc::as_ref), latest.map(Arc::as_ref));
+        for template in &templates {
+            if let Some(version) = revision.objects.get_mut(&template.key.to_string()) {
+                version.scaled_from = progress.and_then(|progress| unit.held_replicas(template, progress.good));
+            }
+        }
+
         Unsaved {
             recreated: templates.iter().filter(is_recreated).map(|template| template.key.to_string()).collect(),
-            revision: Arc::new(Revision::take(&objects, good.map(Arc::as_ref), latest.map(Arc::as_ref))),
+            revision: Arc::new(revision),
             entry,
             is_proven: good.is_some_and(|good| good.has(&templates, false)),
             inherited: inherited.map(|template| template.key.to_string()).collect(),

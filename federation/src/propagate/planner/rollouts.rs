@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::health::{Health, Proven};
 use super::revisions::{Changed, Unsaved};
+use super::scales::Scales;
 use super::{Inputs, Planner, Unit};
 use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, listed};
@@ -31,6 +32,7 @@ pub(super) struct Staging {
     pub obstacle: Option<String>,
     empty_stage: Option<String>,
     changed: Option<Changed>,
+    pub scales: Scales,
     watch: Watch,
 }
 
@@ -40,8 +42,8 @@ struct Watch {
     attempt: u32,
     timer: Timer,
     proven: Proven,
-    /// With the spec that it was started from.
-    check: Option<(Arc<Behaviour>, Running)>,
+    /// By stage, each with the spec and the clusters that it was started for.
+    checks: BTreeMap<String, (Arc<Behaviour>, Vec<String>, Running)>,
     problem: Option<String>,
     failing: Vec<String>,
     /// The stage at which the previous revision was failing in a way that this one does not change, and its timer.
@@ -171,9 +173,10 @@ impl Planner {
         let mut due = Vec::new();
         for (namespace, units) in self.inputs.units.iter().filter(|(it, _)| !self.dirty.namespaces.contains(*it)) {
             for (name, unit) in units.iter().filter(|(_, unit)| unit.strategy(namespace).is_some()) {
-                let Staging { is_current, changed, unsaved, proposed, .. } = &unit.staging;
+                let Staging { is_current, changed, unsaved, proposed, scales, .. } = &unit.staging;
                 let is_complete = unit.progress().is_some_and(|progress| progress.phase == Phase::Complete);
-                let is_idle = *is_current && is_complete && changed.is_none() && unsaved.is_none();
+                let is_idle =
+                    *is_current && is_complete && changed.is_none() && unsaved.is_none() && !scales.is_waiting();
                 if !is_idle && !unit.writing && proposed.is_none() && unit.settled().is_some() {
                     due.push((Arc::clone(namespace), name.clone()));
                 }
@@ -183,7 +186,9 @@ impl Planner {
             let note = self.inputs.units[&namespace][&name].rollout_note(&namespace);
             self.revise(&namespace, &name);
             self.save_revision(&namespace, &name);
-            self.advance_rollout(&namespace, &name);
+            if !self.follow_scales(&namespace, &name) {
+                self.advance_rollout(&namespace, &name);
+            }
             if note != self.inputs.units[&namespace][&name].rollout_note(&namespace) {
                 self.dirty.reports.insert(namespace);
             }
@@ -247,6 +252,35 @@ impl Planner {
         }
     }
 
+    /// Runs the check of every stage that has the latest revision in a reachable cluster. Returns the first problem.
+    fn run_checks(&self, unit: &Unit, strategy: &Strategy, progress: &Progress, watch: &mut Watch) -> Option<String> {
+        let (policy, record) = unit.settled()?;
+        let mut sites = self.inputs.sites(strategy, policy, record);
+        sites.retain(|site| site.is_reachable && progress.updated.get(site.name) == Some(&progress.latest));
+
+        let mut previous = std::mem::take(&mut watch.checks);
+        let mut problem = None;
+        for (index, stage) in strategy.stages.iter().enumerate() {
+            let is_current = stage.name == progress.stage;
+            let own = sites.iter().filter(|site| site.stage == Some(index)).map(|site| site.name.to_owned());
+            let clusters = if is_current { progress.members.clone() } else { own.collect() };
+            let Some(check) = stage.check.as_ref().filter(|_| !clusters.is_empty()) else { continue };
+
+            let running = match previous.remove(&stage.name) {
+                Some((spec, subjects, running)) if Arc::ptr_eq(&spec, &unit.behaviour) && subjects == clusters => {
+                    running
+                }
+                _ => Running::start(check, &clusters, &self.fetch, self.inputs.hub.rest.env(), &self.scope),
+            };
+            let found = running
+                .problem()
+                .map(|it| if is_current { it } else { format!("in the earlier stage {}, {it}", stage.name) });
+            problem = problem.or(found);
+            watch.checks.insert(stage.name.clone(), (Arc::clone(&unit.behaviour), clusters, running));
+        }
+        problem
+    }
+
     fn observe(
         &self,
         namespace: &str,
@@ -264,11 +298,11 @@ impl Planner {
         if !progress.is_under_way() || progress.members.is_empty() {
             return Verdict::Passed;
         }
-        watch.check.take_if(|(behaviour, _)| !Arc::ptr_eq(behaviour, &unit.behaviour));
         let stage = &progress.stage;
         watch.failing.clear();
         watch.problem = match self.inputs.health(namespace, unit, progress, &mut watch.proven) {
-            Health::Unknown => {
+            Health::Unknown(cause) => {
+                watch.problem = cause;
                 watch.timer.interrupt();
                 return Verdict::Unhealthy;
             }
@@ -276,12 +310,7 @@ impl Planner {
                 watch.failing = failing;
                 Some(problem)
             }
-            Health::Healthy => strategy.stage(stage).and_then(|stage| stage.check.as_ref()).and_then(|check| {
-                let (env, members) = (self.inputs.hub.rest.env(), &progress.members);
-                let start =
-                    || (Arc::clone(&unit.behaviour), Running::start(check, members, &self.fetch, env, &self.scope));
-                watch.check.get_or_insert_with(start).1.problem()
-            }),
+            Health::Healthy => self.run_checks(unit, strategy, progress, watch),
         };
         watch.timer.observe(self.inputs.now(), watch.problem.as_deref(), strategy.soak(stage), strategy.deadline(stage))
     }

@@ -17,8 +17,9 @@ use crate::placement::policy::PolicyName;
 use crate::propagate::FIELD_MANAGER;
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Kept, Surplus, Want};
-use crate::propagate::merge::{drop_unused_claims, limit_to_existing, merge, summary_replica_set};
+use crate::propagate::merge::{drop_unused_claims, limit_to_existing, merge, show_failure, summary_replica_set};
 use crate::propagate::outbox::{Slot, Written};
+use crate::propagate::readiness::{self, Readiness};
 use crate::propagate::report::{self, Report, Site, State};
 use crate::propagate::template::Template;
 
@@ -48,6 +49,7 @@ impl Inputs {
         if !report.ready {
             report.state = State::Pending;
         }
+        let reported = self.reported(namespace);
         let mut unplaced = std::collections::BTreeSet::new();
         for cluster in involved.iter().copied().chain(decision.former.iter().map(String::as_str)) {
             let Some(peer) = self.peers.get(cluster) else {
@@ -57,7 +59,14 @@ impl Inputs {
             let (copies, lost) =
                 (peer.link.copies.lock(), (!peer.member.is_reachable()).then_some(&*peer.member.error));
             report.add(
-                &Site { cluster, assigned: involved.contains(cluster), lost, copies: &copies, awaited },
+                &Site {
+                    cluster,
+                    assigned: involved.contains(cluster),
+                    lost,
+                    copies: &copies,
+                    awaited,
+                    reported: &reported,
+                },
                 namespace,
                 &unit.name,
             );
@@ -183,6 +192,7 @@ impl Planner {
                 let mut part = report::part(name, entry, peer.member.is_reachable());
                 // The watch may have delivered a template that is not planned.
                 part.current &= target.template == template && is_everywhere;
+                part.is_ready = readiness::assess(entry, &part, true) == Readiness::Ready;
                 unplaced = target.unplaced;
                 parts.push(part);
             }
@@ -193,6 +203,7 @@ impl Planner {
             if dividing.is_some_and(|unit| unit.behaviour.has_dependents_follow()) {
                 limit_to_existing(&mut status, &parts);
             }
+            show_failure(&template, &mut status, winner.and_then(|unit| unit.failure_of(&template)));
             status
         };
         if is_same(&status, &stored.status) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::leftover::Subject;
 use super::versions::Wanted;
 use super::{Inputs, Planner, Unit};
+use crate::placement::health_rule;
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::defaults::Defaulted;
@@ -102,6 +103,9 @@ impl Inputs {
         }
         let adaptations =
             self.follow_workloads(template, unit, &shares.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        let resource = &template.kind.resource;
+        let health_rule = health_rule::find(&unit.behaviour.health_check_exprs, resource.group(), &resource.kind);
+        let declares_status = self.declares_status(&template.kind);
         let webhooks = self.webhooks_for(template);
         let is_awaited = self.index.skipped_webhooks.iter().any(|skipped| skipped.configuration == *key);
         let placed = shares.iter().filter_map(|(_, replicas)| *replicas).fold(0, u32::saturating_add);
@@ -127,6 +131,8 @@ impl Inputs {
                 adaptation: Adaptation {
                     defaulted: Arc::clone(defaulted),
                     webhooks: webhooks.clone(),
+                    health_rule: health_rule.clone(),
+                    declares_status,
                     is_awaited,
                     defers_takeover: policy.spec.adopt
                         && replicas.is_some()

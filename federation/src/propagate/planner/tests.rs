@@ -1,4 +1,5 @@
 mod applications;
+mod evidence;
 mod existing;
 mod grants;
 mod lab;
@@ -73,6 +74,7 @@ async fn shop() -> Lab {
     create_owned(&lab.eu, "statefulsets", "pg", "databases", "orders");
     create_owned(&lab.eu, CLAIMS, "data-pg-0", "statefulsets", "pg");
     make_ready(&lab.eu, "deployments", "web");
+    make_ready(&lab.eu, "databases", "orders");
     lab.settle().await;
     lab
 }
@@ -242,13 +244,16 @@ async fn with_move_claims_the_old_copy_is_stopped_if_that_deletes_no_claim() {
     create(&lab.hub, "StatefulSet", "kept", stateful_set(2, "Retain"));
     create(&lab.hub, "StatefulSet", "shrinks", stateful_set(2, "Delete"));
     lab.settle().await;
-    make_ready(&lab.eu, "databases", "orders");
     lab.place("shop", with(only("us"), "moveClaims", json!(true))).await;
     for (plural, name) in [("deployments", "web"), ("statefulsets", "kept"), ("statefulsets", "shrinks")] {
         make_ready(&lab.us, plural, name);
     }
     lab.settle().await;
-    assert_eq!(lab.summary("eu"), "DeletionPending: waits for database.example.com/orders in us (not ready)");
+    assert_eq!(
+        lab.summary("eu"),
+        "DeletionPending: waits for database.example.com/orders in us (it has no status; check its controller there, or \
+         give its kind a rule in spec.healthCheckExprs)"
+    );
     make_ready(&lab.us, "databases", "orders");
     lab.settle().await;
     assert_eq!(lab.copies("statefulsets", "kept"), [Some(0), Some(2)]);
@@ -274,6 +279,7 @@ async fn both_run() -> Lab {
     let stopped = preview.rows.iter().filter(|row| row[3] == "stop").map(|row| &row[1]);
     assert_eq!(stopped.collect::<Vec<_>>(), ["deployment.apps/web"]);
     lab.place("shop", moved).await;
+    make_ready(&lab.us, "databases", "orders");
     make_ready(&lab.us, "deployments", "web");
     lab.settle().await;
     assert_eq!((lab.copies("deployments", "web"), lab.reasons("shop")), ([None, Some(3)], vec!["BothRun".into()]));

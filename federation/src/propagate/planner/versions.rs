@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Inputs, Unit};
+use crate::client::text;
 use crate::placement::behaviour::RELEASE_SCOPES;
-use crate::placement::rollout::{Progress, Strategy};
+use crate::placement::rollout::{Phase, Progress, Strategy};
 use crate::propagate::defaults::Defaulted;
 use crate::propagate::kinds::{self, Kind, ObjectKey};
 use crate::propagate::render::Target;
@@ -66,6 +67,24 @@ impl Unit {
             (old, new) => old.or(new).is_some(),
         };
         Some(progress.stateful.iter().filter(is_kept).collect())
+    }
+
+    /// Whether the last good revision lacks this version of the object.
+    pub(super) fn is_changing(&self, template: &Template) -> bool {
+        let good = self.progress().and_then(|progress| self.revision(progress.good));
+        good.and_then(|good| good.objects.get(&template.key.to_string()))
+            .is_none_or(|old| !old.has_content_of(template))
+    }
+
+    /// The message and the time of the failed revision, if this version of the object came with it.
+    pub(super) fn failure_of(&self, template: &Template) -> Option<(String, String)> {
+        let progress = self.progress().filter(|it| matches!(it.phase, Phase::Paused | Phase::RolledBack))?;
+        let Progress { latest, stage, message, .. } = progress;
+        let version = self.revision(*latest)?.objects.get(&template.key.to_string())?;
+        let time = jiff::Timestamp::from_second(progress.entry(*latest)?.created).ok()?;
+
+        (version.has_content_of(template) && self.is_changing(template))
+            .then(|| (format!("revision {latest} failed in stage {stage}: {message}"), time.to_string()))
     }
 
     /// Whether some clusters lack the object because it came after the last good revision.
@@ -149,20 +168,22 @@ impl Inputs {
         }
         let mut wanted = Wanted::default();
         for (number, clusters) in groups {
-            let is_usable = |version: &Version| version.body["apiVersion"] == *kind.resource.api_version;
             let mut targets = match (version_in(number), live) {
-                (Some(Some(version)), Some(live)) if !is_usable(version) || has_data && version.uid != live.uid => {
+                (Some(Some(version)), Some(live)) if has_data && version.uid != live.uid => {
                     self.targets(live, defaulted, Some(unit))
                 }
-                (Some(Some(version)), _) if is_usable(version) => {
+                (Some(Some(version)), _) => {
+                    // The kind may have got another storage version since the revision was taken.
+                    let kind = kind.in_version(text(&version.body, "/apiVersion"));
                     let mut template = version.template(key, &kind, live.map(|live| &**live));
                     self.await_autoscaler(&mut template, version, unit, number);
+                    unit.hold_scale(&mut template, number);
                     self.targets_of(version, template, live.zip(Some(defaulted)), unit)
                 }
                 (Some(None), Some(live)) if progress.inherited.contains(&object) => {
                     self.targets(live, defaulted, Some(unit))
                 }
-                (Some(_), None) => continue,
+                (Some(None), None) => continue,
                 (known, _) => {
                     for cluster in clusters {
                         let was_sent = known.is_some() && version_in(progress.newest_of(cluster)).flatten().is_some();

@@ -118,6 +118,19 @@ fn evaluate(check: &Check, code: u16, body: &[u8]) -> Result<(), String> {
         "vector" => items(&answer, "/data/result").iter().map(|series| text(series, "/value/1")).collect(),
         _ => return Err("the answer is no scalar or instant vector of Prometheus; correct the url or query".to_owned()),
     };
+    // Some versions of Prometheus list mere hints among the warnings.
+    let warning =
+        items(&answer, "/warnings").iter().filter_map(Value::as_str).find(|it| !it.starts_with("PromQL info"));
+    if let Some(warning) = warning.or((answer["isPartial"] == true).then_some("isPartial")) {
+        return Err(format!(
+            "the answer may lack data ({}); check the server's stores",
+            quote(&redact(check, warning))
+        ));
+    }
+    if samples.contains(&"NaN") {
+        return Err("the query gives NaN, as 0/0 does; to let an idle cluster pass, write `(QUERY) >= 0 or vector(0)`"
+            .to_owned());
+    }
     for sample in &samples {
         let value = sample.parse::<f64>().ok().filter(|value| !value.is_nan());
         let value = value.ok_or_else(|| format!("the query gives {:?}, which is no number", quote(sample)))?;
@@ -160,6 +173,18 @@ mod tests {
         check.url = "http://prometheus/?org=1&token=CanaryValue".to_owned();
         let problem = evaluate(&check, 401, br#"{"error": "CanaryValue is no token of 1"}"#);
         assert_eq!(problem, Err("HTTP 401 [redacted] is no token of 1".to_owned()));
+    }
+
+    #[test]
+    fn a_partial_answer_fails() {
+        for (field, value, passes) in [
+            ("warnings", json!(["remote_read: refused"]), false),
+            ("isPartial", json!(true), false),
+            ("warnings", json!(["PromQL info: no counter"]), true),
+        ] {
+            let answer = json!({"data": {"resultType": "scalar", "result": [1, "0"]}, field: value});
+            assert_eq!(evaluate(&promql(), 200, answer.to_string().as_bytes()).is_ok(), passes, "{answer}");
+        }
     }
 
     #[test]

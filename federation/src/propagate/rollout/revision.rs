@@ -47,6 +47,9 @@ pub(in crate::propagate) struct Version {
     pub uses_claims: bool,
     /// The UID of a deleted template with the same content, whose copies need not be replaced.
     pub predecessor: Option<String>,
+    /// The replicas before a scale-down that came with this revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scaled_from: Option<u32>,
 }
 
 /// Whether changes of the object go through the stages. The others are data, run once, or must take effect at once.
@@ -79,6 +82,15 @@ pub(in crate::propagate) fn key_of(namespace: &str, object: &str) -> ObjectKey {
 }
 
 impl Version {
+    pub(in crate::propagate) fn replicas(&self, kind: &Kind) -> Option<u32> {
+        self.body.pointer(kind.replicas.as_ref()?)?.as_u64()?.try_into().ok()
+    }
+
+    /// [`Self::scaled_from`], unless the template has been scaled again since.
+    pub(in crate::propagate) fn replicas_before(&self, live: &Template) -> Option<u32> {
+        self.scaled_from.filter(|_| self.replicas(&live.kind) == live.replicas())
+    }
+
     /// The body with the scale of the present template, since scaling bypasses the stages.
     pub(in crate::propagate) fn scaled_like(&self, live: &Template) -> Value {
         let mut body = self.body.clone();
@@ -142,6 +154,7 @@ impl Revision {
                 body: template.body.clone(),
                 defaulted: defaulted.clone(),
                 uses_claims: template.uses_claims(),
+                scaled_from: None,
                 predecessor: same.map(|old| old.uid.clone()).filter(|uid| *uid != template.uid && !revokes_tokens),
             };
             (object, version)
@@ -248,5 +261,8 @@ mod tests {
         let revision = Revision::decode(&parts).unwrap();
         assert_eq!(json!(revision), serde_json::from_slice::<Value>(stored).unwrap());
         assert!(Revision::decode(&parts[1..]).is_none());
+
+        let scaled = Revision::decode(&[STANDARD.encode(include_bytes!("revision-1-scaled.json"))]).unwrap();
+        assert_eq!(scaled.objects["deployment.apps/blue"].scaled_from, Some(2));
     }
 }

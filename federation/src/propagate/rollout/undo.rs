@@ -62,6 +62,21 @@ fn choose(wanted: Option<&Version>, live: Option<&Template>, has_data: bool) -> 
     })
 }
 
+/// Also takes back a scale-down that came with the `undone` version.
+fn restore_scale(action: Option<Action>, undone: Option<&Version>, live: Option<&Template>) -> Option<Action> {
+    let scale =
+        undone.zip(live).and_then(|(undone, live)| live.kind.replicas.as_ref().zip(undone.replicas_before(live)));
+    let Some((pointer, replicas)) = scale else { return action };
+
+    let mut patch = match action {
+        None => json!({}),
+        Some(Action::Patch(patch)) => patch,
+        other => return other,
+    };
+    *pointer.split('/').skip(1).fold(&mut patch, |parent, field| &mut parent[field]) = json!(replicas);
+    Some(Action::Patch(patch))
+}
+
 async fn kinds(hub: &Client) -> Result<BTreeMap<Arc<str>, Arc<Kind>>, Error> {
     let definitions = hub.list(&DEFINITIONS, "", "").await?.items;
     let kinds = definitions.iter().filter_map(Kind::custom).chain(Kind::built_in());
@@ -91,7 +106,9 @@ impl Rollout {
             let found = hub.get(&kind.path(&key)).await?;
             let live = found.as_ref().and_then(|found| Template::new(&kind, found)).filter(is_staged);
             let has_data = progress.stateful.contains(object);
-            let action = match choose(target.objects.get(object), live.as_ref(), has_data) {
+            let chosen = choose(target.objects.get(object), live.as_ref(), has_data);
+            let undone = latest.objects.get(object).filter(|_| entry.number != progress.latest);
+            let action = match restore_scale(chosen, undone, live.as_ref()) {
                 // It exists, but is no longer copied.
                 Some(Action::Create(_)) if found.is_some() => continue,
                 Some(Action::Patch(mut patch)) => {

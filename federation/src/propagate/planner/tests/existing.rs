@@ -125,6 +125,7 @@ async fn adopted_databases_stay_whole_and_a_smaller_template_is_refused() {
     }
     create_owned(&lab.eu, CLAIMS, "orders-1", "databases", "orders");
     bind(&lab.eu, "orders-1");
+    make_ready(&lab.eu, "databases", "orders");
     bind(&lab.eu, "data-db-0");
     lab.place("shop", adopting()).await;
     assert_eq!(lab.reasons("shop"), ["ClaimsPinned", "AdoptionConflict"]);

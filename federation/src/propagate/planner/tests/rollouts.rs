@@ -21,17 +21,17 @@ pub(super) fn set_image(lab: &Lab, name: &str, image: &str) {
     create(&lab.hub, "Deployment", name, json!({"replicas": 2, "template": pods}));
 }
 
-fn field(lab: &Lab, plural: &str, name: &str, pointer: &str) -> Value {
+pub(super) fn field(lab: &Lab, plural: &str, name: &str, pointer: &str) -> Value {
     let of = |member: &Server| member.get(plural, "shop", name)?.pointer(pointer).cloned();
     json!([&lab.eu, &lab.us].map(of))
 }
 
-fn images(lab: &Lab) -> Value {
+pub(super) fn images(lab: &Lab) -> Value {
     field(lab, "deployments", "web", "/spec/template/spec/containers/0/image")
 }
 
 /// Has every copy of these Deployments become ready, again and again, until the rollout stands still.
-async fn succeed(lab: &mut Lab, names: &[&str]) {
+pub(super) async fn succeed(lab: &mut Lab, names: &[&str]) {
     for _stage in 0..3 {
         lab.settle().await;
         for (member, name) in [&lab.eu, &lab.us].into_iter().flat_map(|it| names.iter().map(move |name| (it, name))) {
@@ -208,8 +208,12 @@ async fn a_rollback_neither_removes_nor_shrinks_nor_recreates_what_has_data() {
     create(&lab.hub, "StatefulSet", "db", stateful_set(0, "Delete"));
     lab.settle().await;
     make_ready(&lab.eu, "statefulsets", "db");
+    make_ready(&lab.eu, "databases", "grown");
+    make_ready(&lab.eu, "databases", "deleted");
     lab.settle().await;
     make_ready(&lab.us, "statefulsets", "db");
+    make_ready(&lab.us, "databases", "grown");
+    make_ready(&lab.us, "databases", "deleted");
     for (member, name) in [(&lab.eu, "grown"), (&lab.us, "grown"), (&lab.eu, "deleted"), (&lab.us, "deleted")] {
         create_owned(member, CLAIMS, name, "databases", name);
     }

@@ -1,0 +1,121 @@
+//! Moves and rollouts go on only with evidence of health.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::lab::Lab;
+use super::rollouts::{field, images, rollout, set_image, shop, staged, succeed};
+use super::{LONG, create, make_ready, only, with};
+
+#[tokio::test(start_paused = true)]
+async fn a_move_waits_for_the_address_of_a_load_balancer() {
+    let mut lab = Lab::new();
+    let address = json!({"status": {"loadBalancer": {"ingress": [{"hostname": "lb.example"}]}}});
+    create(&lab.hub, "Service", "web", json!({"type": "LoadBalancer"}));
+    lab.place("shop", only("eu")).await;
+    lab.eu.patch("services", "shop", "web", &address);
+    lab.place("shop", only("us")).await;
+    assert_eq!((lab.copies("services", "web"), lab.reasons("shop")), ([Some(1); 2], vec!["HealthUnknown".into()]));
+
+    lab.us.patch("services", "shop", "web", &address);
+    lab.settle().await;
+    assert_eq!(lab.copies("services", "web"), [None, Some(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_without_conditions_counts_only_by_a_rule() {
+    let mut lab = Lab::new();
+    let ruled = |current| {
+        with(
+            only("us"),
+            "healthCheckExprs",
+            json!([{"apiVersion": "example.com/v1", "kind": "Database", "current": current}]),
+        )
+    };
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.place("shop", only("eu")).await;
+    lab.place("shop", only("us")).await;
+    let status = json!({"state": "RUNNING", "observedGeneration": "1"});
+    lab.us.patch("databases", "shop", "orders", &json!({ "status": status }));
+
+    for spec in [only("us"), ruled("status.state =="), ruled("status.phase == 'Up'"), ruled("status.state == 'DONE'")] {
+        lab.place("shop", spec).await;
+        assert_eq!(lab.copies("databases", "orders"), [Some(1); 2]);
+    }
+    lab.place("shop", ruled("status.state == 'RUNNING'")).await;
+    assert_eq!(lab.copies("databases", "orders"), [None, Some(1)]);
+    assert_eq!(lab.hub.get("databases", "shop", "orders").unwrap()["status"], status);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_health_neither_passes_nor_fails_a_stage() {
+    let mut lab = shop(staged(json!({}))).await;
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("databases", "orders"), [Some(1), None]);
+    assert_eq!(lab.reasons("shop"), ["HealthUnknown", "RollingOut"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scale_down_is_staged_and_undone_with_its_revision_and_the_failure_shows_on_the_workload() {
+    let mut lab = shop(staged(json!({}))).await;
+    for replicas in [5, 3] {
+        create(&lab.hub, "Deployment", "web", json!({ "replicas": replicas }));
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(replicas); 2]);
+    }
+
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 0}));
+    lab.pass(Duration::from_secs(1)).await;
+    set_image(&lab, "green", "bad");
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(0), Some(3)]);
+
+    lab.depose();
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3); 2]);
+    let status = lab.hub.get("deployments", "shop", "green").unwrap()["status"].take();
+    assert_eq!(
+        json!([status["observedGeneration"], status["conditions"][0]["reason"]]),
+        json!([1, "ProgressDeadlineExceeded"])
+    );
+
+    rollout(&lab).await.undo(&lab.hub.rest(), None).await.unwrap().perform(&lab.hub.rest()).await.unwrap();
+    lab.settle().await;
+    assert_eq!(lab.hub.get("deployments", "shop", "web").unwrap()["spec"]["replicas"], 3);
+    assert!(lab.us.history().iter().all(|(_, object)| object["spec"]["replicas"] != 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_check_of_an_earlier_stage_keeps_running() {
+    let mut lab = shop(staged(json!({"check": {"url": "http://eu.example/up"}}))).await;
+    let code = Arc::new(AtomicU16::new(200));
+    let answer = Arc::clone(&code);
+    lab.fetch = Arc::new(move |_, _| Box::pin(std::future::ready(Ok((answer.load(Ordering::Relaxed), "".into())))));
+    set_image(&lab, "web", "v2");
+    lab.settle().await;
+    make_ready(&lab.eu, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(images(&lab), json!(["v2", "v2"]));
+
+    code.store(500, Ordering::Relaxed);
+    succeed(&mut lab, &["web"]).await;
+    lab.settle().await;
+    assert_eq!(images(&lab), json!(["v1", "v1"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_storage_version_does_not_skip_the_stages() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Database", "orders", json!({"image": "good"}));
+    lab.place("shop", staged(json!({"approval": true}))).await;
+
+    let versions = json!([{"name": "v1", "served": true}, {"name": "v2", "served": true, "storage": true}]);
+    lab.hub.patch("customresourcedefinitions", "", "databases.example.com", &json!({"spec": {"versions": versions}}));
+    lab.hub.patch("databases", "shop", "orders", &json!({"apiVersion": "example.com/v2", "spec": {"image": "bad"}}));
+    lab.settle().await;
+    assert_eq!(field(&lab, "databases", "orders", "/spec/image"), json!(["good", "good"]));
+}
