@@ -18,6 +18,7 @@ use crate::client::{Client, Error, api_client};
 use crate::cluster::{self, CLUSTERS};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{AgentConfig as Config, run_agent as run};
+use crate::credentials::proxy::Proxy;
 use crate::enrollment::MEMBERS_PATH;
 use crate::token::Token;
 use crate::{member, tunnel};
@@ -44,6 +45,8 @@ pub struct Options {
     pub name: Option<String>,
     /// Replaces the URLs that the token names, unless it is empty.
     pub hub_urls: Vec<String>,
+    #[doc(hidden)]
+    pub hub_proxy: Option<Proxy>,
     /// The age at which the certificate is replaced.
     pub rotate_after: Duration,
     /// Opens no tunnel: the hub reaches this cluster by a kubeconfig.
@@ -92,7 +95,15 @@ async fn retry<'a, T>(
 
 impl Options {
     pub fn new(member: Client, rotate_after: Duration) -> Self {
-        Self { member, token: None, name: None, hub_urls: Vec::new(), rotate_after, controllers_only: false }
+        Self {
+            member,
+            token: None,
+            name: None,
+            hub_urls: Vec::new(),
+            hub_proxy: None,
+            rotate_after,
+            controllers_only: false,
+        }
     }
 
     /// The hub's URLs are tried in turn.
@@ -109,7 +120,7 @@ async fn stay_connected(config: &Options, mut credential: Credential, scope: &Sc
     loop {
         let url = config.hub_url(&credential.hub.urls, attempt).to_owned();
         let tried = credential.after_refusals(refusals);
-        let opened = env.clock.timeout(OPEN_TIMEOUT, Box::pin(open(&tried, &url))).await;
+        let opened = env.clock.timeout(OPEN_TIMEOUT, Box::pin(open(&tried, &url, config.hub_proxy.as_ref()))).await;
         match opened.unwrap_or_else(|elapsed| Err(Error::transport(&elapsed))) {
             Ok((hub, connection)) => {
                 tracing::info!(cluster = credential.cluster, url, "connected to the hub");
@@ -161,8 +172,8 @@ fn log_failure(error: &Error, cluster: &str, url: &str) {
     }
 }
 
-async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgraded), Error> {
-    let hub = credential.client(url)?;
+async fn open(credential: &Credential, url: &str, proxy: Option<&Proxy>) -> Result<(kube::Client, Upgraded), Error> {
+    let hub = credential.client(url, proxy)?;
     let request = http::Request::post(format!("{}/tunnel", CLUSTERS.path("", &credential.cluster)))
         .header(CONNECTION, "Upgrade")
         .header(UPGRADE, tunnel::PROTOCOL)

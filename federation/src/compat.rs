@@ -44,7 +44,10 @@ pub struct AgentConfig {
 pub fn run_agent(config: AgentConfig, scope: Scope) -> BoxFuture<'static, Result<(), String>> {
     let AgentConfig { member, token, name, hub_urls, rotate_after, controllers_only } = config;
     let member = member.successor();
-    agent::serve(agent::Options { member, token, name, hub_urls, rotate_after, controllers_only }, scope)
+    agent::serve(
+        agent::Options { member, token, name, hub_proxy: None, hub_urls, rotate_after, controllers_only },
+        scope,
+    )
 }
 
 #[deprecated(note = "use `cluster::read_identity`")]

@@ -3,6 +3,10 @@
 //! A kubeconfig can make its reader run a program or send a local file to a server. The hub therefore accepts only a
 //! list of harmless fields, and never hands the client library anything else.
 
+#[doc(hidden)]
+pub mod plugin;
+#[doc(hidden)]
+pub mod proxy;
 pub(crate) mod validity;
 
 use std::time::Duration;
@@ -13,6 +17,7 @@ use kube::client::ConfigExt;
 use quorate_api::kubeconfig::{Kubeconfig, Section};
 use serde_json::{Value, json};
 
+use self::proxy::Proxy;
 use crate::client::{Error, text};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::client;
@@ -29,8 +34,14 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// A connection keeps the buffer that its largest response needed, by default up to 400 KiB. It also bounds the headers.
 const BUFFER_MAX: usize = 64 << 10;
-const CLUSTER_FIELDS: [&str; 5] =
-    ["server", "certificate-authority-data", "tls-server-name", "insecure-skip-tls-verify", "disable-compression"];
+const CLUSTER_FIELDS: [&str; 6] = [
+    "proxy-url",
+    "server",
+    "certificate-authority-data",
+    "tls-server-name",
+    "insecure-skip-tls-verify",
+    "disable-compression",
+];
 const USER_FIELDS: [&str; 5] = ["client-certificate-data", "client-key-data", "token", "username", "password"];
 
 /// Reduces a kubeconfig to one context (the current one by default), or says why the hub will not use it.
@@ -47,6 +58,7 @@ pub fn minify(kubeconfig: &str, context: Option<&str>) -> Result<Value, String> 
     };
     let cluster = accepted(entry(Section::Cluster, "cluster", text(context, "/cluster"))?, &CLUSTER_FIELDS)?;
     let user = accepted(entry(Section::User, "user", text(context, "/user"))?, &USER_FIELDS)?;
+    Proxy::of(&cluster)?;
     let mut kept = Kubeconfig::default();
     kept.add(Section::Cluster, "member", cluster);
     kept.add(Section::User, "member", user);
@@ -94,19 +106,29 @@ fn accepted(entry: &Value, allowed: &[&str]) -> Result<Value, String> {
 pub fn member_client(kubeconfig: &str) -> Result<kube::Client, String> {
     let invalid =
         |error: &(dyn std::error::Error + 'static)| format!("invalid kubeconfig: {}", Error::transport(error));
-    let file: kube::config::Kubeconfig = serde_json::from_value(minify(kubeconfig, None)?)
-        .map_err(|_quoting| "invalid kubeconfig: a field has the wrong type")?;
+    let minified = minify(kubeconfig, None)?;
+    let proxy = Proxy::of(&minified["clusters"][0]["cluster"])?;
+    let file: kube::config::Kubeconfig =
+        serde_json::from_value(minified).map_err(|_quoting| "invalid kubeconfig: a field has the wrong type")?;
     let config = kube::Config::try_from(file).map_err(|error| invalid(&error))?;
-    kube_client(&config).map_err(|error| format!("invalid kubeconfig: {error}"))
+    client_through(&config, proxy.as_ref()).map_err(|error| format!("invalid kubeconfig: {error}"))
 }
 
 /// A client that never retries, and sends small writes at once: Nagle's algorithm would stall a tunnel's frames.
 pub fn kube_client(config: &kube::Config) -> Result<kube::Client, Error> {
+    client_through(config, None)
+}
+
+/// `config.proxy_url` is not used: the client library takes it from `HTTPS_PROXY` without regard to `NO_PROXY`.
+#[doc(hidden)]
+pub fn client_through(config: &kube::Config, proxy: Option<&Proxy>) -> Result<kube::Client, Error> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
     tcp.set_keepalive(Some(TCP_KEEPALIVE));
+    let proxy = proxy.cloned();
+    let tcp = tower::service_fn(move |server| proxy::connect(tcp.clone(), proxy.clone(), server));
     let tls = config.rustls_https_connector_with_connector(tcp).map_err(|error| Error::transport(&error))?;
     let pool: hyper_util::client::legacy::Client<_, kube::client::Body> =
         hyper_util::client::legacy::Client::builder(TokioExecutor::new())
@@ -147,7 +169,7 @@ users: [{{name: a, user: {{{user}}}}}, {{name: b, user: {{token: other}}}}]"
     }
 
     #[test]
-    fn plugins_files_proxies_and_impersonation_are_refused() {
+    fn plugins_files_socks_and_impersonation_are_refused() {
         for (cluster, user, refusal) in [
             ("", "exec: {command: plugin}", "names a credential plugin (exec)"),
             ("", "auth-provider: {name: gcp}", "names a credential plugin (auth-provider)"),
@@ -155,7 +177,7 @@ users: [{{name: a, user: {{{user}}}}}, {{name: b, user: {{token: other}}}}]"
             ("", "client-certificate: crt", "names a file (client-certificate)"),
             ("", "client-key: key", "names a file (client-key)"),
             ("certificate-authority: ca", "token: t", "names a file (certificate-authority)"),
-            ("proxy-url: 'http://proxy.example'", "token: t", "sets \"proxy-url\""),
+            ("proxy-url: 'socks5://proxy.example'", "token: t", "invalid proxy URL"),
             ("", "token: t, as: admin", "sets \"as\""),
         ] {
             let error = minify(&kubeconfig(cluster, user), None).unwrap_err();

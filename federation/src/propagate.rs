@@ -34,6 +34,7 @@ pub mod report;
 pub mod restore;
 pub mod rollout;
 mod schema;
+mod served;
 mod shares;
 mod skip_mark;
 mod store;

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::client::{Client, Error, Resource, text};
 use crate::cluster::{self, ClusterInfo, GROUP, NAMESPACE};
 use crate::credentials;
+use crate::credentials::proxy::Proxy;
 
 const PREFIX: &str = "qfa1.";
 const FIELD_MANAGER: &str = "federation-members";
@@ -39,12 +40,12 @@ pub struct HubAddress {
 
 impl HubAddress {
     /// A client of one of the hub's URLs. `user` has the fields of a kubeconfig's user.
-    pub(crate) fn client(&self, url: &str, user: Value) -> Result<kube::Client, Error> {
+    pub(crate) fn client(&self, url: &str, proxy: Option<&Proxy>, user: Value) -> Result<kube::Client, Error> {
         let mut config = kube::Config::new(url.parse().map_err(|error| Error::transport(&error))?);
         config.root_cert = Some(self.authorities.iter().filter_map(|der| STANDARD.decode(der).ok()).collect());
         config.tls_server_name.clone_from(&self.server_name);
         config.auth_info = serde_json::from_value(user).map_err(|error| Error::transport(&error))?;
-        credentials::kube_client(&config)
+        credentials::client_through(&config, proxy)
     }
 }
 

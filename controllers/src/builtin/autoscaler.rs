@@ -128,7 +128,7 @@ impl Autoscaler {
         clusters: Option<Clusters>,
     ) -> Result<Vec<Result<Proposal, String>>, Obstacle> {
         let selector = selector_of(scale)?;
-        let members = match clusters {
+        let mut members = match clusters {
             Some(clusters) => Some(Members::read(clusters, &self.source, hpa.namespace(), &scale.selector).await?),
             None => None,
         };
@@ -139,6 +139,7 @@ impl Autoscaler {
                 format!("pods by selector {} are controlled by more than one HPA: also by {other}", scale.selector);
             return Err(Obstacle { reason: "AmbiguousSelector", message });
         }
+        let missing = members.as_mut().and_then(|members| members.missing.take());
         let members = members.as_ref();
         let reads = hpa.spec.metrics.iter().map(|metric| async move {
             match members {
@@ -148,7 +149,11 @@ impl Autoscaler {
         });
         let samples = join_all(reads).await;
         let workload = Workload { spec: &hpa.spec, scale, pods: &pods, now: pass.now };
-        Ok(hpa.spec.metrics.iter().zip(samples).map(|(metric, samples)| workload.propose(metric, &samples?)).collect())
+        let proposals: Vec<_> =
+            hpa.spec.metrics.iter().zip(samples).map(|(metric, samples)| workload.propose(metric, &samples?)).collect();
+
+        let grows = proposals.iter().flatten().any(|it| it.replicas.min(hpa.spec.max_replicas) > scale.wanted);
+        missing.filter(|_| !grows).map_or(Ok(proposals), Err)
     }
 
     /// Another autoscaler whose target has one of these pods.

@@ -14,6 +14,7 @@ use super::{Options, retry};
 use crate::addresses;
 use crate::client::{Client, Error, api_client, text};
 use crate::cluster::{self, CLUSTERS, NAMESPACE, SECRETS};
+use crate::credentials::proxy::Proxy;
 use crate::token::{HubAddress, Token};
 
 const FIELD_MANAGER: &str = "federation-agent";
@@ -111,7 +112,7 @@ async fn redeem(
         let url = config.hub_url(&token.hub.urls, attempt);
         attempt += 1;
         Box::pin(async move {
-            let hub = token.hub.client(url, json!({"token": token.secret}))?;
+            let hub = token.hub.client(url, config.hub_proxy.as_ref(), json!({"token": token.secret}))?;
             blank.reissue(&api_client(hub, env.clone())).await.map_err(|error| match error.code() {
                 Some(401) => Error::status(401, "the token has expired, or has been used or replaced"),
                 _ => error,
@@ -124,9 +125,9 @@ async fn redeem(
 }
 
 impl Credential {
-    pub(super) fn client(&self, url: &str) -> Result<kube::Client, Error> {
+    pub(super) fn client(&self, url: &str, proxy: Option<&Proxy>) -> Result<kube::Client, Error> {
         let (certificate, key) = (STANDARD.encode(&self.certificate), STANDARD.encode(&self.key));
-        self.hub.client(url, json!({"client-certificate-data": certificate, "client-key-data": key}))
+        self.hub.client(url, proxy, json!({"client-certificate-data": certificate, "client-key-data": key}))
     }
 
     /// The credential to try after so many refusals: this one, then each earlier one, which is due for rotation.

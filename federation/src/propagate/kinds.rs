@@ -47,7 +47,7 @@ const NEVER_COPIED: [&str; 18] = [
     "Workload",
 ];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Kind {
     /// As kubectl prints it: "deployment.apps", "secret".
     pub id: Arc<str>,
@@ -172,9 +172,15 @@ impl Kind {
         if self.resource.api_version == api_version {
             return Arc::clone(self);
         }
-        let mut kind = Self::clone(self);
-        kind.resource.api_version = api_version.to_owned().into();
-        Arc::new(kind)
+        Arc::new(Self {
+            id: Arc::clone(&self.id),
+            resource: Resource { api_version: api_version.to_owned().into(), ..self.resource.clone() },
+            namespaced: self.namespaced,
+            replicas: self.replicas.clone(),
+            observed_replicas: self.observed_replicas.clone(),
+            merges_status: self.merges_status,
+            definition: self.definition.clone(),
+        })
     }
 
     pub fn path(&self, key: &ObjectKey) -> String {

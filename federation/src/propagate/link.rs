@@ -230,6 +230,8 @@ pub(super) struct Copies {
     pub retries: BTreeSet<(Instant, ObjectKey)>,
     /// The kinds to watch: those that are wanted here, or were found here.
     pub kinds: BTreeMap<Arc<str>, Listing>,
+    /// The `apiVersion` of each kind that the member does not serve as the hub stores it.
+    pub versions: BTreeMap<Arc<str>, String>,
     /// Every kind has been searched for copies.
     pub surveyed: bool,
     /// The target of each HorizontalPodAutoscaler, by the autoscaler's key; `None` until they are listed.

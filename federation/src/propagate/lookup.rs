@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::claims::{self, Holdings};
 use super::kinds::{Kind, ObjectKey};
 use super::link::{Link, Lookup, Observed};
+use super::served;
 use crate::client::Error;
 
 /// How often a failed lookup is repeated, and one that found data, since a user may scale or delete that object.
@@ -56,6 +57,7 @@ pub(super) async fn serve(link: &Link) {
 async fn look_up(link: &Link, key: &ObjectKey) -> Result<Lookup, Error> {
     let kind = link.hub.catalog.borrow().get(&key.kind).cloned();
     let Some(kind) = kind else { return Ok(Lookup::Pending) };
+    let kind = served::negotiate(link, &kind).await?;
     let Some(live) = link.rest.get(&kind.path(key)).await? else { return Ok(Lookup::NoData) };
 
     let is_foreign = !link.is_source_of(key, &live);

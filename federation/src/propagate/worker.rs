@@ -15,7 +15,7 @@ use tokio::sync::watch::Receiver;
 use super::kinds::{self, Kind, ObjectKey};
 use super::link::{Copies, Link, Listing, Want};
 use super::write::{self, Task};
-use super::{Catalog, MANAGED_LABEL, claims, lookup, survey};
+use super::{Catalog, MANAGED_LABEL, claims, lookup, served, survey};
 use crate::client::{Resource, text};
 use crate::object::{self, Reference};
 use crate::watcher::{self, Event, Source};
@@ -41,6 +41,7 @@ pub(super) async fn run(link: Arc<Link>, mut reachable: Receiver<bool>) {
             () = Box::pin(work(&link)) => {}
             () = Box::pin(claims::follow(&link)) => {}
             () = Box::pin(lookup::serve(&link)) => {}
+            () = Box::pin(served::follow(&link)) => {}
         }
         for entry in link.copies.lock().entries.values_mut() {
             entry.busy = false;
@@ -56,10 +57,13 @@ async fn work(link: &Link) {
     let mut writes: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
     let (mut cursor, mut watches_autoscalers) = (None, false);
     loop {
-        let kinds = Arc::clone(&catalog.borrow_and_update());
+        let mut kinds = Arc::clone(&catalog.borrow_and_update());
         let now = clock.now();
         let next_retry = {
             let copies = &mut *link.copies.lock();
+            for (id, version) in &copies.versions {
+                Arc::make_mut(&mut kinds).entry(Arc::clone(id)).and_modify(|kind| *kind = kind.in_version(version));
+            }
             watched.retain(|id, (kind, handle)| {
                 let current = copies.kinds.contains_key(id) && kinds.get(id) == Some(&*kind);
                 if !current {
@@ -127,7 +131,7 @@ fn next_task(copies: &mut Copies, kinds: &Catalog, cursor: &mut Option<ObjectKey
             && !entry.is_settled()
             && matches!(entry.want, Want::Apply(_) | Want::Leave(_))
         {
-            return Some(Task::take(key, kind, entry, autoscaled));
+            return Some(Task::take(key, kind, entry, autoscaled).in_version(copies.versions.get(&kind.id)));
         }
     }
 }

@@ -75,6 +75,13 @@ impl Task {
         }
     }
 
+    pub(super) fn in_version(mut self, api_version: Option<&String>) -> Self {
+        if let Some(api_version) = api_version {
+            self.kind = self.kind.in_version(api_version);
+        }
+        self
+    }
+
     /// Whether an earlier write, which may no longer be wanted, can still change the copy.
     fn is_in_doubt(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| self.unanswered.as_ref() == Some(&copy.resource_version))
@@ -232,6 +239,9 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         Err(message) => return Ok(Done::Unsettled(State::Failed, message)),
     };
     let overridden = (!target.overrides.is_empty()).then(|| body.clone());
+    if task.kind != target.template.kind {
+        body["apiVersion"] = json!(task.kind.resource.api_version);
+    }
     Box::pin(adapt::number(link, task, target, &mut body)).await?;
     adapt::defer_claim_edits(task.copy.as_deref(), &mut body);
     adapt::keep_security_level(task, target, &mut body);
@@ -325,10 +335,13 @@ async fn send(
     task.send(link, link.rest.request(&request)).await
 }
 
-/// The pointer of the replicas, if an autoscaler in the member sets them. No autoscaler scales up from zero.
+/// The pointer of the replicas, if an autoscaler in the member sets them. A HorizontalPodAutoscaler does not scale up
+/// from zero, so a zero stays only if another controller has set it, as an event-driven autoscaler does.
 async fn autoscaled_field<'a>(link: &Link, task: &'a Task, body: &Value) -> Result<Option<&'a str>, Error> {
     let (Some(pointer), Some(copy)) = (task.kind.replicas.as_deref(), &task.copy) else { return Ok(None) };
-    let Some(replicas) = copy.replicas.filter(|replicas| *replicas > 0) else { return Ok(None) };
+    let is_by_controller =
+        !copy.owns_replicas && copy.replicas_manager.as_ref().is_some_and(|it| !it.starts_with("kubectl"));
+    let Some(replicas) = copy.replicas.filter(|replicas| *replicas > 0 || is_by_controller) else { return Ok(None) };
     if !task.autoscaled && copy.replicas_manager.is_some() && body.pointer(pointer) != Some(&json!(replicas)) {
         // A new autoscaler's first write can arrive before the autoscaler itself does.
         return match link.rest.list(&AUTOSCALERS, &task.key.namespace, "").await {

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_env::{Env, Scope};
 use quorate_federation::client::api_client;
+use quorate_federation::credentials::proxy::Proxy;
 use quorate_federation::token::Token;
 use quorate_federation::{agent, credentials};
 
@@ -37,6 +39,15 @@ pub(crate) struct Agent {
     /// Where to reach the hub; each is tried in turn [default: the URLs in the token].
     #[arg(long, value_name = "URL", value_delimiter = ',', value_parser = super::token::hub_url)]
     hub_url: Vec<String>,
+    /// Reach the hub through this HTTP proxy.
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "QUORATE_FEDERATION_HUB_PROXY",
+        hide_env_values = true,
+        conflicts_with = "controllers_only"
+    )]
+    hub_proxy: Option<String>,
     /// Replace the key and certificate at this age.
     #[arg(long, value_name = "DURATION", default_value = "720h", value_parser = flags::duration)]
     rotate_after: Duration,
@@ -57,16 +68,23 @@ pub(super) fn run(flags: &Agent) -> anyhow::Result<()> {
     let token = token.as_deref().map(Token::decode).transpose().map_err(anyhow::Error::msg)?;
     let member = member(flags.kubeconfig.as_deref())?;
     ensure!(
-        member.auth_info.impersonate.is_none(),
+        member.config.auth_info.impersonate.is_none(),
         "the agent impersonates the hub's users; remove `as` from its kubeconfig"
     );
     let levels = logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let scope = Scope::root("agent");
-        let member = api_client(credentials::kube_client(&member)?, Env::real());
+        let member = api_client(member.client()?, Env::real());
         let mut options = agent::Options::new(member, flags.rotate_after);
         options.token = token;
+        options.hub_proxy = flags
+            .hub_proxy
+            .as_deref()
+            .map(str::parse::<Proxy>)
+            .transpose()
+            .map_err(anyhow::Error::msg)
+            .context("--hub-proxy")?;
         options.name.clone_from(&flags.name);
         options.hub_urls.clone_from(&flags.hub_url);
         options.controllers_only = flags.controllers_only;
@@ -81,12 +99,33 @@ pub(super) fn run(flags: &Agent) -> anyhow::Result<()> {
 }
 
 /// The cluster that this process runs in or beside.
-pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Config> {
+pub(super) struct Member {
+    config: kube::Config,
+    proxy: Option<Proxy>,
+}
+
+impl Member {
+    pub(super) fn client(&self) -> anyhow::Result<kube::Client> {
+        let client = credentials::client_through(&self.config, self.proxy.as_ref());
+        match self.config.auth_info.exec.as_ref().and_then(|exec| exec.command.as_ref()) {
+            Some(plugin) => client.with_context(|| {
+                format!("cannot use the credential plugin {plugin:?}; see that kubectl works with this kubeconfig")
+            }),
+            None => Ok(client?),
+        }
+    }
+}
+
+pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<Member> {
     let is_set = |variable| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
     if kubeconfig.is_none() && !is_set("KUBECONFIG") && is_set("KUBERNETES_SERVICE_HOST") {
-        return kube::Config::incluster().context("cannot use the pod's service account");
+        let config = kube::Config::incluster().context("cannot use the pod's service account")?;
+        return Ok(Member { config, proxy: None });
     }
     let path = default_paths::kubeconfig(kubeconfig)?;
     let hint = || format!("{}: name the member's kubeconfig with --kubeconfig", path.display());
-    kube::Config::try_from(quorate_operations::kubeconfig::load(&path).with_context(hint)?).with_context(hint)
+    let file = quorate_operations::kubeconfig::load(&path).with_context(hint)?;
+    let proxy = Proxy::of(Kubeconfig::from(serde_json::to_value(&file)?).current(Section::Cluster))
+        .map_err(anyhow::Error::msg)?;
+    Ok(Member { config: kube::Config::try_from(file).with_context(hint)?, proxy })
 }

@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use clap::Args;
 use quorate_env::{Env, Scope};
 use quorate_federation::client::api_client;
-use quorate_federation::{credentials, services};
+use quorate_federation::services;
 
 use crate::command;
 use crate::flags::commands::LogFormat;
@@ -33,7 +33,7 @@ pub(super) fn run(flags: &Dns) -> anyhow::Result<()> {
     let levels = logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
-        let (scope, member) = (Scope::root("dns"), api_client(credentials::kube_client(&member)?, Env::real()));
+        let (scope, member) = (Scope::root("dns"), api_client(member.client()?, Env::real()));
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             Err(error) = services::serve_names(member, flags.listen, scope.clone()) => Err(anyhow!(

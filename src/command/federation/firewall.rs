@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use anyhow::anyhow;
 use clap::Args;
 use quorate_env::Env;
-use quorate_federation::credentials;
 use quorate_federation::services::SERVICE_LABEL;
 use quorate_node::proxy::firewall;
 
@@ -29,7 +28,7 @@ pub(super) fn run(flags: &Firewall) -> anyhow::Result<()> {
     let levels = logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
-        let client = credentials::kube_client(&member)?;
+        let client = member.client()?;
         tracing::info!("restricting the node ports of exported services");
         tokio::select! {
             signal = shutdown::requested() => signal,

@@ -62,8 +62,8 @@ pub(crate) struct Description {
 pub(crate) struct Join {
     #[command(flatten)]
     description: Description,
-    /// An administrator's kubeconfig of the member cluster, with embedded credentials. The hub uses it to create a
-    /// ServiceAccount for itself, and keeps only that account's token, which it renews.
+    /// An administrator's kubeconfig of the member cluster, with embedded credentials or an exec plugin. The hub uses it
+    /// to create a ServiceAccount for itself, and keeps only that account's token, which it renews.
     #[arg(long, value_name = "FILE")]
     member_kubeconfig: PathBuf,
     /// Keep the kubeconfig's own credential, and create no account. The hub cannot renew it.
@@ -146,9 +146,13 @@ pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::R
 pub(super) fn run(flags: &Join) -> anyhow::Result<()> {
     let file = || format!("--member-kubeconfig {}", flags.member_kubeconfig.display());
     let text = std::fs::read_to_string(&flags.member_kubeconfig).with_context(file)?;
-    let kubeconfig = credentials::minify(&text, flags.member_context.as_deref());
-    let kubeconfig = kubeconfig.map_err(anyhow::Error::msg).with_context(file)?;
-    command::block_on(Box::pin(join(flags, &kubeconfig)))
+    let folder = flags.member_kubeconfig.parent().with_context(file)?;
+
+    command::block_on(Box::pin(async {
+        let kubeconfig =
+            credentials::plugin::resolve(&text, flags.member_context.as_deref(), folder, &Env::real().clock).await;
+        join(flags, &kubeconfig.map_err(anyhow::Error::msg).with_context(file)?).await
+    }))
 }
 
 /// Each join has a Secret of its own, so a credential that fails can be replaced by the previous one again.

@@ -1,6 +1,6 @@
 //! The pods and metrics of a workload that a hub has divided over its members, as those of one cluster.
 //!
-//! A part that cannot be read fails the whole: the rest would look like all of the load.
+//! The pods of a cluster that cannot be read count as idle, so the rest may scale the workload up, but never down.
 
 use std::sync::Arc;
 
@@ -14,7 +14,11 @@ use crate::objects::{Pod, Projected};
 /// Each with a client, if it is reachable.
 pub(super) type Clusters = Vec<(String, Option<kube::Client>)>;
 
-pub(super) struct Members(Vec<Member>);
+pub(super) struct Members {
+    read: Vec<Member>,
+    /// Why the pods of a cluster are unknown.
+    pub(super) missing: Option<Obstacle>,
+}
 
 struct Member {
     name: String,
@@ -49,11 +53,19 @@ impl Members {
                 source.pods(namespace, selector).await.map_err(|why| missing(&why))?.into_iter().map(rename).collect();
             Ok(Member { name, source, pods })
         });
-        join_all(reads).await.into_iter().collect::<Result<_, _>>().map(Self)
+
+        let mut members = Self { read: Vec::new(), missing: None };
+        for result in join_all(reads).await {
+            match result {
+                Ok(member) => members.read.push(member),
+                Err(obstacle) => members.missing = Some(obstacle),
+            }
+        }
+        members.missing.take_if(|_| members.read.is_empty()).map_or(Ok(members), Err)
     }
 
     pub(super) fn pods(&self) -> Vec<Arc<Pod>> {
-        self.0.iter().flat_map(|member| member.pods.iter().cloned()).collect()
+        self.read.iter().flat_map(|member| member.pods.iter().cloned()).collect()
     }
 
     pub(super) async fn samples(
@@ -63,8 +75,8 @@ impl Members {
         selector: &str,
     ) -> Result<Vec<Sample>, String> {
         let runs = |member: &&Member| member.pods.iter().any(|pod| pod.status.phase == "Running" && !pod.is_deleting());
-        let is_at_zero = !self.0.iter().any(|member| runs(&member));
-        let reads = self.0.iter().filter(|member| is_at_zero || runs(member)).map(|member| async move {
+        let is_at_zero = !self.read.iter().any(|member| runs(&member));
+        let reads = self.read.iter().filter(|member| is_at_zero || runs(member)).map(|member| async move {
             let samples = member.source.samples(namespace, metric, selector).await;
             let samples = samples.map_err(|why| format!("cluster {}: {why}", member.name))?;
             Ok(samples.into_iter().map(|it| Sample { name: qualified(&it.name, &member.name), ..it }).collect())
@@ -110,12 +122,15 @@ mod tests {
     async fn samples(clusters: Clusters, metric: Value) -> Result<Vec<(String, i64)>, String> {
         let hub = Source::new(cluster("hub", None).1.unwrap(), Clock::real());
         let members = Members::read(clusters, &hub, "a", "app=web").await.map_err(|obstacle| obstacle.message)?;
+        if let Some(obstacle) = members.missing {
+            return Err(obstacle.message);
+        }
         let samples = members.samples("a", &serde_json::from_value(metric).unwrap(), "app=web").await?;
         Ok(samples.into_iter().map(|sample| (sample.name, sample.value / 1000)).collect())
     }
 
     #[tokio::test]
-    async fn pods_count_once_each_an_external_metric_once_in_all_and_a_missing_part_fails_the_whole() {
+    async fn pods_count_once_each_an_external_metric_once_in_all_and_a_missing_part_is_named() {
         let both = || vec![cluster("eu", Some("3")), cluster("us", Some("5"))];
         let pods = json!({"type": "Pods", "pods": {"metric": {"name": "requests"}}});
         let external = json!({"type": "External", "external": {"metric": {"name": "queue"}}});

@@ -175,7 +175,12 @@ impl Inputs {
             let runs_in = |cluster: &String| {
                 let copies = self.peers.get(cluster).map(|peer| peer.link.copies.lock());
                 copies.is_some_and(|it| {
-                    it.entries.get(&key).and_then(|it| it.target()).is_some_and(|it| it.replicas != Some(0))
+                    let is_idle = |entry: &Entry| entry.copy.as_ref().is_some_and(|copy| copy.replicas == Some(0));
+                    it.entries
+                        .get(&key)
+                        .filter(|it| !is_idle(it))
+                        .and_then(|it| it.target())
+                        .is_some_and(|it| it.replicas != Some(0))
                 })
             };
             if progress.updated.iter().any(|(cluster, number)| *number == progress.latest && runs_in(cluster)) {

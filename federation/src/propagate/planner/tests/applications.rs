@@ -331,3 +331,22 @@ async fn the_quota_for_one_claim_goes_to_the_cluster_that_mounts_it() {
     lab.settle().await;
     assert_eq!(parts(&lab), [json!("0"), json!("1Gi")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_members_autoscaler_may_scale_to_zero_but_a_user_there_may_not() {
+    let mut lab = shop(only("eu")).await;
+    let target = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}});
+    lab.eu.patch("horizontalpodautoscalers", "shop", "web", &json!({ "spec": target }));
+
+    for (manager, expected) in [("kubectl", 6), ("keda", 0)] {
+        let fields = json!([{"manager": manager, "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
+        lab.eu.patch(
+            "deployments",
+            "shop",
+            "web",
+            &json!({"metadata": {"managedFields": fields}, "spec": {"replicas": 0}}),
+        );
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(expected), None]);
+    }
+}
