@@ -23,7 +23,7 @@ load:
 faults:
 - wait: 15s  # for Patroni to choose its synchronous standby
 - {kill: "zone-of/role in (master, primary)", for: 60s}
-- wait: 30s  # for the former primary to rewind and catch up
+- wait: 15s
 - {partition: "zone-of/role in (master, primary)", for: 60s}
 expect:
 - noAcknowledgedWriteLost

@@ -39,6 +39,12 @@ metadata: {name: db, namespace: shop}
 spec:
   ports: [{name: postgresql, port: 5432}]
 ---
+# Its Endpoints name the synchronous standby. kube-controller-manager, if you run it, deletes Endpoints that have no Service.
+apiVersion: v1
+kind: Service
+metadata: {name: db-sync, namespace: shop}
+spec: {clusterIP: None}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: db, namespace: shop}
@@ -118,7 +124,15 @@ spec:
         - {name: PATRONI_REPLICATION_PASSWORD, valueFrom: {secretKeyRef: {name: db, key: replicator}}}
         - {name: SHOP_PASSWORD, valueFrom: {secretKeyRef: {name: db, key: shop}}}
         resources: {requests: {cpu: 500m, memory: 256Mi}}
-        readinessProbe: {httpGet: {path: /readiness, port: 8008}, periodSeconds: 3, timeoutSeconds: 5}
+        # A replica counts for the disruption budget and for rollouts only while it streams from the primary.
+        readinessProbe:
+          exec:
+            command:
+            - sh
+            - -c
+            - psql -Atc "SELECT NOT pg_is_in_recovery() OR 'streaming' IN (SELECT status FROM pg_stat_wal_receiver)" | grep t
+          periodSeconds: 5
+          timeoutSeconds: 5
         volumeMounts: [{name: data, mountPath: /data}, {name: config, mountPath: /config}]
       volumes: [{name: config, configMap: {name: db}}]
   volumeClaimTemplates:
