@@ -19,9 +19,10 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `undo`, `virtual_ip`
-//! 2. `health`, `status`
-//! 3. `upgrade`
+//! 1. `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `virtual_ip`
+//! 2. `volumes`
+//! 3. `health`, `status`, `undo`
+//! 4. `upgrade`
 
 pub mod health;
 pub mod kubeconfig;
@@ -34,3 +35,4 @@ pub mod table;
 pub mod undo;
 pub mod upgrade;
 pub mod virtual_ip;
+pub mod volumes;

@@ -16,6 +16,7 @@ mod objects;
 /// On claims: the node that a provisioner is to create the volume for.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+const LOCAL_PROVISIONER: &str = "quorate.io/local";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -163,7 +164,12 @@ impl Storage {
 
     pub(crate) fn can_provision(&self, request: &Request, node: &NodeInfo) -> bool {
         let class = self.classes.get(&cluster(&request.class));
-        class.is_some_and(|class| class.provisioner != NO_PROVISIONER && class.allows(node))
+        let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) else { return false };
+
+        // The built-in provisioner copies a volume only within its node.
+        let source = request.source.as_ref().filter(|_| class.provisioner == LOCAL_PROVISIONER);
+        let source = source.and_then(|key| self.volume(&self.claims.get(key)?.volume));
+        class.allows(node) && source.is_none_or(|volume| volume.is_reachable_from(node))
     }
 
     pub(crate) fn has_capacity(&self, request: &Request, node: &NodeInfo) -> bool {

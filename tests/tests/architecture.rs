@@ -112,6 +112,10 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
             ]),
         ),
     ]);
+    edges.insert("quorate-local-volumes", BTreeSet::new());
+    for user in ["quorate-controllers", "quorate-node", "quorate-operations"] {
+        edges.get_mut(user).unwrap().insert("quorate-local-volumes");
+    }
     let mut below =
         BTreeSet::from(["quorate-api", "quorate-cel", "quorate-validation", "quorate-env", "quorate-raft-store"]);
     for layer in LAYERS {

@@ -1,4 +1,4 @@
-//! An annotation of a Node makes its agent delete the data of a `quorate-local` volume. Only a client that could have that
+//! An annotation of a Node makes its agent delete or move the data of a `quorate-local` volume. Only a client that could have that
 //! data deleted through the PersistentVolume may write one; the node itself answers in it. This is no plugin, and always on.
 
 use quorate_api::object::Object;
@@ -9,7 +9,13 @@ use quorate_apiserver_pki::attributes::{Attributes, Decision};
 
 use super::{AdmissionRequest, forbidden};
 
-const REQUEST_PREFIX: &str = "delete.volumes.quorate.io/";
+/// What precedes the volume's name, and the annotation's effect on the volume's data.
+const GUARDED: [(&str, &str); 4] = [
+    ("delete.volumes.quorate.io/", "deletes"),
+    ("purge.volumes.quorate.io/", "deletes"),
+    ("request.volumes.quorate.io/", "moves"),
+    ("trash.volumes.quorate.io/", "locates"),
+];
 /// Deleting the object alone leaves the data of a retained volume; with `patch` its reclaim policy can be changed.
 const VERBS: [&str; 2] = ["delete", "patch"];
 
@@ -24,14 +30,18 @@ pub(super) async fn validate(
     let is_changed = |key: &str, value: &str| request.old.and_then(|old| old.annotation(key)) != Some(value);
     let annotations = node.annotations();
     let changed = annotations.iter().filter(|(key, value)| is_changed(key, value));
-    let volumes: Vec<&str> = changed.filter_map(|(key, _)| key.strip_prefix(REQUEST_PREFIX)).collect();
-    for name in volumes {
+    let guarded: Vec<_> = changed
+        .filter_map(|(key, _)| {
+            GUARDED.into_iter().find_map(|(prefix, effect)| Some((key, key.strip_prefix(prefix)?, effect)))
+        })
+        .collect();
+    for (key, name, effect) in guarded {
         for verb in VERBS {
             let right = Attributes { name, ..Attributes::resource(request.identity, verb, "", "persistentvolumes") };
             if authorizer.authorize(&right).await != Decision::Allow {
                 let (user, volume) = (quote(&request.identity.user), quote(name));
                 let why = format!(
-                    "the annotation {REQUEST_PREFIX}{name} deletes a volume's data, and user {user} cannot {verb} \
+                    "the annotation {key} {effect} a volume's data, and user {user} cannot {verb} \
                      PersistentVolume {volume}; leave the annotation as it is"
                 );
                 return Err(forbidden(request, Some(node), &why));

@@ -283,6 +283,7 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
             on("create delete patch", "core", "persistentvolumes"),
             on("patch", "core", "nodes persistentvolumeclaims persistentvolumeclaims/status"),
             on("create delete patch", "storage.k8s.io", "storageclasses"),
+            on("delete", "core", "pods"),
             EVENTS,
         ],
     ),

@@ -3,10 +3,15 @@
 //! Each module is a controller of its own. They meet in upstream's fields and annotations, so that an external
 //! provisioner or attacher can take the place of any of them.
 
+use quorate_local_volumes::volume::{
+    FINALIZER as LOCAL_FINALIZER, NODE as LOCAL_NODE, PROVISIONER as LOCAL_PROVISIONER,
+};
 use serde_json::{Value, json};
 
 use super::reference;
 use crate::informer::Cached;
+use crate::objects::persistent::PersistentVolume;
+use crate::objects::{Node, Projected};
 use crate::plan::{Action, Create, Event, Target};
 
 pub(crate) mod attach;
@@ -14,6 +19,7 @@ pub(crate) mod binder;
 pub(crate) mod default_class;
 pub(crate) mod ephemeral;
 pub(crate) mod lifecycle;
+pub(crate) mod placement;
 pub(crate) mod provision;
 pub(crate) mod reclaim;
 #[cfg(test)]
@@ -22,13 +28,17 @@ pub(crate) mod unused;
 
 /// On volumes and claims: the binding was chosen by the binder or the scheduler, not by the user.
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// The built-in provisioner of directories on nodes.
-const LOCAL_PROVISIONER: &str = "quorate.io/local";
 const LOCAL_ACCOUNT: &str = "local-volume-provisioner";
-/// On its volumes: the node that has the directory.
-const LOCAL_NODE: &str = "quorate.io/node";
-/// Keeps one of its volumes until the node has deleted the directory.
-const LOCAL_FINALIZER: &str = "quorate.io/local-volume";
+
+fn answers_requests(node: &Node) -> bool {
+    let features = node.status.declared_features.iter().map(String::as_str);
+    quorate_local_volumes::node::answers_requests(node.annotations(), features)
+}
+
+/// `NAMESPACE/NAME`
+fn claim_name(volume: &PersistentVolume) -> String {
+    volume.spec.claim_ref.as_ref().map(|claim| format!("{}/{}", claim.namespace, claim.name)).unwrap_or_default()
+}
 
 fn target<K: Cached>(object: &K) -> Target {
     Target {

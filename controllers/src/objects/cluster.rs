@@ -40,6 +40,7 @@ pub(crate) struct NodeStatus {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) addresses: Vec<NodeAddress>,
     pub(crate) allocatable: Requests,
+    pub(crate) declared_features: Vec<String>,
     pub(crate) volumes_in_use: Vec<String>,
     pub(crate) volumes_attached: Vec<Named>,
 }

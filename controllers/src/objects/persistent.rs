@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::TypedObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_api::name::ObjectKey;
 use quorate_api::quantity::Quantity;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::{Condition, Projected, projected};
@@ -49,7 +49,7 @@ pub(crate) struct StorageSpec {
     pub(crate) volume_name: String,
     pub(crate) resources: Resources,
     pub(crate) selector: Option<Value>,
-    pub(crate) data_source_ref: Option<IgnoredAny>,
+    pub(crate) data_source_ref: Option<TypedObjectReference>,
     // Volumes only.
     pub(crate) capacity: BTreeMap<String, Quantity>,
     pub(crate) claim_ref: Option<ClaimRef>,

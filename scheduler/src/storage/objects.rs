@@ -32,6 +32,8 @@ pub(crate) struct Request {
     pub(crate) bytes: i64,
     pub(crate) access_modes: BTreeSet<String>,
     pub(super) selected_node: Option<String>,
+    /// The claim that it is to be a copy of.
+    pub(super) source: Option<PodKey>,
     is_block: bool,
     attributes_class: String,
     selector: Option<LabelSelector>,
@@ -104,6 +106,8 @@ impl Request {
             bytes: bytes(&spec["resources"]["requests"]["storage"]).unwrap_or(0),
             access_modes: items(spec, "/accessModes").iter().map(text).collect(),
             selected_node: metadata["annotations"].get(SELECTED_NODE).map(text),
+            source: (spec["dataSourceRef"]["kind"] == "PersistentVolumeClaim")
+                .then(|| (text(&metadata["namespace"]), text(&spec["dataSourceRef"]["name"]))),
             is_block: spec["volumeMode"] == "Block",
             attributes_class: text(&spec["volumeAttributesClassName"]),
             selector: selector(&spec["selector"]),

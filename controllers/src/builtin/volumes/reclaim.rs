@@ -1,22 +1,28 @@
 //! Deletes released volumes of the built-in provisioner.
 //!
 //! A node may read only the volumes of its own pods, so it cannot see that one was released. The request and its answer
-//! are therefore an annotation of the Node object: `delete.volumes.quorate.io/NAME` goes from `requested` to `done`, or
-//! to an error message. A node deletes nothing without such a request.
+//! are therefore an annotation of the Node object, `delete.volumes.quorate.io/NAME`, which also says how long the data stays
+//! in the node's trash. A node deletes nothing without such a request.
 
+use std::time::Duration;
+
+use jiff::{Span, SpanRelativeTo};
 use quorate_api::name::ObjectKey;
+use quorate_local_volumes::node::{self, DELETE_PREFIX, DONE, Deletion, REQUESTED};
+use quorate_local_volumes::volume::{self, Fill, TRASH_SECONDS, VolumeId};
 use serde_json::json;
 
-use super::{LOCAL_ACCOUNT, LOCAL_FINALIZER, LOCAL_NODE, LOCAL_PROVISIONER, at_version, target, warning};
+use super::{LOCAL_ACCOUNT, LOCAL_FINALIZER, at_version, claim_name, target, warning};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
-use crate::objects::persistent::{PROVISIONED_BY, PersistentVolume};
+use crate::objects::persistent::{PersistentVolume, StorageClass};
 use crate::objects::{Node, Projected};
 use crate::plan::{Action, Delete, Plan};
 
-const REQUEST_PREFIX: &str = "delete.volumes.quorate.io/";
-const REQUESTED: &str = "requested";
-const DONE: &str = "done";
+/// On classes: how long a deleted volume stays in the trash.
+const TRASH_RETENTION: &str = "volumes.quorate.io/trash-retention";
+const DEFAULT_TRASH_SECONDS: u32 = 24 * 60 * 60;
+const CLONE_POLL: Duration = Duration::from_secs(5);
 
 /// Keys are volumes.
 pub(crate) fn controller() -> Pure {
@@ -24,8 +30,7 @@ pub(crate) fn controller() -> Pure {
 }
 
 fn node_of(volume: &PersistentVolume) -> Option<&String> {
-    let is_ours = volume.annotations().get(PROVISIONED_BY).is_some_and(|name| name == LOCAL_PROVISIONER);
-    volume.annotations().get(LOCAL_NODE).filter(|_| is_ours)
+    volume::owner(volume.annotations())
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
@@ -34,7 +39,7 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::Node(delta) => {
             let annotations = delta.states().flat_map(|node| node.annotations().keys());
             let mut keys: Vec<ObjectKey> =
-                annotations.filter_map(|key| key.strip_prefix(REQUEST_PREFIX)).map(ObjectKey::cluster).collect();
+                annotations.filter_map(|key| key.strip_prefix(DELETE_PREFIX)).map(ObjectKey::cluster).collect();
             if delta.old.is_none() {
                 let volumes = cache.volumes.all();
                 keys.extend(volumes.iter().filter(|own| node_of(own) == Some(&delta.key.name)).map(|own| own.key()));
@@ -45,12 +50,12 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
     }
 }
 
-fn annotate(node: &Node, request: &str, value: Option<&str>) -> Action {
+pub(super) fn annotate(node: &Node, request: &str, value: Option<&str>) -> Action {
     Action::merge(target(node), json!({"metadata": {"annotations": {request: value}}}))
 }
 
 /// The phase alone is not enough: it lags behind an administrator who hands the volume to another claim.
-fn is_to_be_deleted(cache: &Cache, volume: &PersistentVolume) -> bool {
+pub(super) fn is_to_be_deleted(cache: &Cache, volume: &PersistentVolume) -> bool {
     let Some(claim_ref) = volume.spec.claim_ref.as_ref().filter(|own| !own.uid.is_empty()) else { return false };
     let is_wanted = cache.claims.get(&claim_ref.key()).is_some_and(|claim| {
         claim.uid() == claim_ref.uid && (claim.spec.volume_name.is_empty() || claim.spec.volume_name == volume.name())
@@ -60,7 +65,7 @@ fn is_to_be_deleted(cache: &Cache, volume: &PersistentVolume) -> bool {
 
 fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let cache = &pass.cache;
-    let request = format!("{REQUEST_PREFIX}{}", key.name);
+    let request = format!("{DELETE_PREFIX}{}", key.name);
     let withdraw = |node: &Node| node.annotations().contains_key(&request).then(|| annotate(node, &request, None));
     let Some(volume) = cache.volumes.get(key) else {
         return Plan::of(cache.nodes.all().iter().filter_map(|node| withdraw(node)).collect());
@@ -81,12 +86,51 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
         );
         return Plan::of(vec![finalize(volume).unwrap_or_else(|| warning(volume, "VolumeFailedDelete", text))]);
     };
+    if let Some(clone) = pending_clone(cache, volume) {
+        let text = format!("claim {clone} has yet to be copied from this volume; wait for it, or delete it");
+        let mut plan = Plan::of(vec![warning(volume, "VolumeFailedDelete", text)]);
+        plan.look_again_in(CLONE_POLL);
+        return plan;
+    }
     Plan::of(match node.annotations().get(&request).map(String::as_str) {
-        None => vec![annotate(&node, &request, Some(REQUESTED))],
+        None => vec![annotate(&node, &request, Some(&deletion(cache, volume)))],
         Some(REQUESTED) => Vec::new(),
         Some(DONE) if volume.is_deleting() => finalize(volume).into_iter().collect(),
         Some(DONE) => vec![Action::Delete(Delete::of(target(volume), Some(volume.uid().to_owned())))],
-        Some(error) => vec![warning(volume, "VolumeFailedDelete", format!("node {node_name:?}: {error}"))],
+        Some(answer) => {
+            let error = node::decode::<Deletion>(answer).map_or_else(|| Some(answer.to_owned()), |own| own.error);
+            let text = error.map(|error| format!("node {node_name:?}: {error}"));
+            text.map(|text| warning(volume, "VolumeFailedDelete", text)).into_iter().collect()
+        }
+    })
+}
+
+/// The claim of a volume that waits for a copy of `source`.
+fn pending_clone(cache: &Cache, source: &PersistentVolume) -> Option<String> {
+    let fill = Some(Fill::Clone(VolumeId::of(source.name(), source.annotations())));
+    cache.volumes.all().iter().find(|own| Fill::of(own.annotations()) == fill).map(|own| claim_name(own))
+}
+
+/// The value of the request.
+fn deletion(cache: &Cache, volume: &PersistentVolume) -> String {
+    let of_volume = volume.annotations().get(TRASH_SECONDS).and_then(|text| text.parse().ok());
+    let class = cache.storage_classes.get(&ObjectKey::cluster(volume.class()));
+    let keep_seconds = of_volume.or_else(|| trash_seconds(class.as_deref()?).ok()).unwrap_or(DEFAULT_TRASH_SECONDS);
+    if keep_seconds == 0 {
+        return REQUESTED.to_owned();
+    }
+
+    let generation = volume::generation(volume.annotations());
+    node::encode(&Deletion { claim: claim_name(volume), generation, keep_seconds, error: None })
+}
+
+pub(super) fn trash_seconds(class: &StorageClass) -> Result<u32, String> {
+    let Some(text) = class.annotations().get(TRASH_RETENTION) else { return Ok(DEFAULT_TRASH_SECONDS) };
+    let span = if text == "0" { Ok(Span::new()) } else { text.parse() };
+    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+
+    duration.ok().and_then(|duration| u32::try_from(duration.as_secs()).ok()).ok_or_else(|| {
+        format!("invalid {TRASH_RETENTION} {text:?} (examples: 0, 90m, 7d); deleted volumes are kept for a day")
     })
 }
 

@@ -2,11 +2,12 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use quorate_api::name::ObjectKey;
+use quorate_local_volumes::node::{FEATURE, Outcome, Request, decode, encode};
 use serde_json::{Value, from_value, json};
 
 use super::attach::AttachDetach;
 use super::default_class::DefaultClass;
-use super::{binder, lifecycle, reclaim};
+use super::{binder, lifecycle, placement, reclaim};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::Cache;
 use crate::plan::{Action, Plan};
@@ -199,4 +200,71 @@ fn the_built_in_class_yields_to_a_default_and_to_the_flag_and_respects_the_user(
     assert_eq!(decided(true), "None");
     put("quorate-local", json!({DEFAULT: "true"}));
     assert_eq!(decided(true), "patch \"false\"");
+}
+
+#[test]
+fn a_class_sets_the_time_in_the_trash() {
+    for (text, seconds) in
+        [("0", Some(0)), ("90m", Some(5400)), ("7d", Some(604_800)), ("-1h", None), ("7", None), ("", None)]
+    {
+        let class = json!({"metadata": {"annotations": {"volumes.quorate.io/trash-retention": text}}});
+        assert_eq!(reclaim::trash_seconds(&from_value(class).unwrap()).ok(), seconds, "{text:?}");
+    }
+}
+
+/// The bound volume `v` on node `new`.
+fn put_annotated_volume(cache: &Cache, mut annotations: Value) {
+    annotations["pv.kubernetes.io/provisioned-by"] = json!("quorate.io/local");
+    annotations["quorate.io/node"] = json!("new");
+    let volume = json!({"metadata": {"name": "v", "annotations": annotations}, "spec": {"claimRef": claim_ref()}});
+    cache.volumes.put(from_value(volume).unwrap());
+    put_claim(cache, "u", "v");
+}
+
+#[test]
+fn a_new_owner_fills_the_volume_and_only_an_answer_for_its_generation_counts() {
+    const REQUEST: &str = "request.volumes.quorate.io/v";
+    let cache = Arc::new(Cache::default());
+    let plan = || (placement::controller().plan)(&pass(&cache, 0), &ObjectKey::cluster("v"));
+    let put_node = |name: &str, request: &str| {
+        let metadata = json!({"name": name, "annotations": {"quorate.io/installation": "first", REQUEST: request}});
+        cache.nodes.put(from_value(json!({"metadata": metadata, "status": {"declaredFeatures": [FEATURE]}})).unwrap());
+    };
+    let relocate = |generation: &str| {
+        let annotations =
+            json!({"quorate.io/fill": "backup", "quorate.io/generation": generation, "quorate.io/former-nodes": "old"});
+        put_annotated_volume(&cache, annotations);
+    };
+
+    relocate("1");
+    put_node("new", "");
+    let Action::Patch(patch) = plan().actions.remove(0) else { panic!("no request") };
+    let request: Request = decode(patch.body["metadata"]["annotations"][REQUEST].as_str().unwrap()).unwrap();
+    let answer = |outcome| {
+        put_node("new", &encode(&Request { outcome, ..request.clone() }));
+        described(plan())
+    };
+    assert_eq!(answer(None), [""; 0]);
+    assert_eq!(answer(Some(Outcome::Failed("no space".to_owned()))), ["VolumeFillFailed"]);
+    assert_eq!(answer(Some(Outcome::Restored)), ["patch v", "VolumeRestored"]);
+
+    relocate("2");
+    put_node("old", "");
+    for node in ["old", "new"] {
+        let spec = json!({"nodeName": node, "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "c"}}]});
+        cache.pods.put(
+            from_value(json!({"metadata": {"name": format!("on-{node}"), "namespace": "a"}, "spec": spec})).unwrap(),
+        );
+    }
+    assert_eq!(described(plan()), ["delete on-old", "patch new", "patch old"]);
+}
+
+#[test]
+fn the_hold_of_a_killed_move_expires() {
+    let cache = Arc::new(Cache::default());
+    put_annotated_volume(&cache, json!({"quorate.io/moving-until": "1970-01-01T00:01:00Z"}));
+
+    let at = |minutes| described((placement::controller().plan)(&pass(&cache, minutes), &ObjectKey::cluster("v")));
+    assert_eq!(at(0), [""; 0]);
+    assert_eq!(at(1), ["patch v", "VolumeMoveAbandoned"]);
 }

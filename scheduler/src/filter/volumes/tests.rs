@@ -114,3 +114,19 @@ fn provisioning_heeds_topology_capacity_and_attach_limits() {
     assert_eq!(objections(&view, &["c"]), ["", BIND_CONFLICT]);
     assert_eq!(objections(&view, &["d"]), [TOO_MANY, BIND_CONFLICT]);
 }
+
+#[test]
+fn a_clone_of_a_built_in_volume_is_provisioned_beside_its_source() {
+    for (provisioner, elsewhere) in [("quorate.io/local", BIND_CONFLICT), ("csi.example.com", "")] {
+        let mut view = view(&json!({"provisioner": provisioner}));
+        put(&mut view, Kind::Claims, "source", bound("v", "ReadWriteOnce"));
+        put(&mut view, Kind::Volumes, "v", in_zone("b", "1Gi"));
+
+        let mut clone = unbound();
+        clone["metadata"]["namespace"] = json!("n");
+        clone["spec"]["dataSourceRef"] = json!({"kind": "PersistentVolumeClaim", "name": "source"});
+        put(&mut view, Kind::Claims, "clone", clone);
+
+        assert_eq!(objections(&view, &["clone"]), [elsewhere, ""]);
+    }
+}

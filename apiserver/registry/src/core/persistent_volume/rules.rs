@@ -139,6 +139,15 @@ fn root_is_not_recycled(spec: &At<'_>, errors: &mut Errors) {
     }
 }
 
+/// A built-in volume is given to another node together with a higher generation. Its claim stays bound.
+fn is_relocated(new: &Object, old: &Object) -> bool {
+    let generation = |volume: &Object| volume.annotation("quorate.io/generation")?.parse::<u64>().ok();
+
+    old.annotation("pv.kubernetes.io/provisioned-by") == Some("quorate.io/local")
+        && [new, old].iter().all(|volume| volume.get("/spec/local").is_some())
+        && generation(new) > generation(old)
+}
+
 pub(super) fn update(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
 
@@ -152,7 +161,7 @@ pub(super) fn update(new: &Object, old: &Object) -> Vec<FieldError> {
     if before.field("csi").is_set() && !before.field("csi").field("controllerExpandSecretRef").is_set() {
         with(&mut source, "csi", |csi| drop(remove(csi, "controllerExpandSecretRef")));
     }
-    if source != old_source {
+    if source != old_source && !is_relocated(new, old) {
         let changes = difference("core.PersistentVolumeSource", &old_source, &source);
         errors.forbidden(
             &spec.field("persistentvolumesource"),
@@ -165,6 +174,7 @@ pub(super) fn update(new: &Object, old: &Object) -> Vec<FieldError> {
         .field("nodeAffinity")
         .value()
         .is_some_and(|old| !only_renamed(affinity.value().unwrap_or(&Value::Null), old))
+        && !is_relocated(new, old)
     {
         errors.invalid_as(
             &affinity,

@@ -1,0 +1,186 @@
+//! Has the nodes put a built-in volume's data where its PersistentVolume says: the owner fills the directory from the trash,
+//! another volume or a backup, and former owners set theirs aside.
+//!
+//! This controller never chooses another owner. A node that is merely silent may have newer data than any backup.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quorate_api::name::ObjectKey;
+use quorate_local_volumes::node::{self, Outcome, REQUEST_PREFIX, Request, TRASH_PREFIX, Task, TrashEntry};
+use quorate_local_volumes::volume::{
+    self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, INSTALLATION, MOVING_UNTIL, Spec, VolumeId,
+};
+use serde_json::{Value, json};
+
+use super::reclaim::{annotate, is_to_be_deleted};
+use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, normal, target, warning};
+use crate::control_loop::{Pass, Pure};
+use crate::informer::{Cache, Change};
+use crate::objects::persistent::PersistentVolume;
+use crate::objects::{Node, Projected};
+use crate::plan::{Action, Delete, Plan};
+
+/// Keys are volumes.
+pub(crate) fn controller() -> Pure {
+    Pure { name: "local_placement", account: LOCAL_ACCOUNT, component: LOCAL_ACCOUNT, wakes, plan }
+}
+
+fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+    match change {
+        Change::PersistentVolume(delta) if delta.states().any(|own| volume::owner(own.annotations()).is_some()) => {
+            vec![delta.key.clone()]
+        }
+        Change::Node(delta) => {
+            let Some(new) = delta.new.as_deref().filter(|node| answers_requests(node)) else { return Vec::new() };
+            let old = delta.old.as_deref().filter(|node| answers_requests(node) && node.uid() == new.uid());
+            let is_changed = |key: &str| old.and_then(|old| old.annotations().get(key)) != new.annotations().get(key);
+
+            let changed = delta.states().flat_map(|node| node.annotations().keys()).filter(|key| is_changed(key));
+            let mut keys: Vec<ObjectKey> = changed.filter_map(|key| volume_named_by(key)).collect();
+            if is_changed(INSTALLATION) {
+                keys.extend(cache.volumes.all().iter().filter(|own| concerns(own, new)).map(|own| own.key()));
+            }
+            keys
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn volume_named_by(annotation: &str) -> Option<ObjectKey> {
+    match annotation.strip_prefix(TRASH_PREFIX) {
+        Some(id) => VolumeId::parse(id).map(|id| ObjectKey::cluster(&id.name)),
+        None => annotation.strip_prefix(REQUEST_PREFIX).map(ObjectKey::cluster),
+    }
+}
+
+fn is_owned_by(volume: &PersistentVolume, node: &str) -> bool {
+    volume::owner(volume.annotations()).is_some_and(|owner| owner == node)
+}
+
+fn concerns(volume: &PersistentVolume, node: &Node) -> bool {
+    is_owned_by(volume, node.name()) || volume::former_nodes(volume.annotations()).contains(node.name())
+}
+
+fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
+    let cache = &pass.cache;
+    let volume = cache.volumes.get(key).filter(|own| volume::owner(own.annotations()).is_some());
+    let annotation = format!("{REQUEST_PREFIX}{}", key.name);
+
+    let mut plan = Plan::nothing();
+    if let Some(volume) = &volume {
+        plan.actions.extend(delete_stranded_pods(cache, volume));
+        end_abandoned_move(volume, pass.now, &mut plan);
+    }
+
+    for node in cache.nodes.all().iter().filter(|node| answers_requests(node)) {
+        let wanted = volume.as_deref().and_then(|volume| Some((volume, task(cache, volume, node)?)));
+        match (wanted, Request::of(node.annotations(), &key.name)) {
+            (Some((volume, task)), Some(request)) if request.task == task => {
+                plan.actions.extend(follow_up(cache, volume, node, &request));
+            }
+            (Some((_, task)), _) => {
+                let request = node::encode(&Request { task, outcome: None });
+                plan.actions.push(annotate(node, &annotation, Some(&request)));
+            }
+            // The volume may be deleted before its former node returns, whose copy must still be listed.
+            (None, Some(request @ Request { task: Task::Retire { .. }, .. }))
+                if volume.is_none() && !request.is_done() => {}
+            (None, Some(_)) => plan.actions.push(annotate(node, &annotation, None)),
+            (None, None) => {}
+        }
+    }
+    plan
+}
+
+/// What the node has to do for the volume.
+fn task(cache: &Cache, volume: &PersistentVolume, node: &Node) -> Option<Task> {
+    if !concerns(volume, node) {
+        return None;
+    }
+    let created = volume.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let spec = Spec::new(volume.annotations(), claim_name(volume), created);
+    if !is_owned_by(volume, node.name()) {
+        return Some(Task::Retire { claim: spec.claim, generation: spec.generation });
+    }
+
+    let is_in_trash = TrashEntry::of(node.annotations(), &VolumeId::of(volume.name(), volume.annotations())).is_some();
+    let is_reinstalled = spec.may_have_backup && spec.installation.as_ref() != node.annotations().get(INSTALLATION);
+    let is_needed = (spec.awaits_fill() || is_in_trash || is_reinstalled) && !is_to_be_deleted(cache, volume);
+    is_needed.then_some(Task::Provide(spec))
+}
+
+/// Records the node's answer.
+fn follow_up(cache: &Cache, volume: &PersistentVolume, node: &Node, request: &Request) -> Vec<Action> {
+    let Some(outcome) = &request.outcome else { return Vec::new() };
+    let claim = volume.spec.claim_ref.as_ref().and_then(|own| cache.claims.get(&own.key()));
+    let claim = claim.as_deref().filter(|claim| volume.is_for(claim));
+    let name = node.name();
+
+    match (&request.task, outcome) {
+        (Task::Retire { .. }, Outcome::Failed(error)) => {
+            vec![warning(volume, "VolumeFailedRetire", format!("former node {name:?}: {error}"))]
+        }
+        (Task::Retire { .. }, _) => {
+            let mut former = volume::former_nodes(volume.annotations());
+            former.remove(name);
+            vec![set_annotations(volume, json!({FORMER_NODES: volume::former_nodes_value(former)}))]
+        }
+        (Task::Provide(_), Outcome::Failed(error)) => claim
+            .map(|claim| warning(claim, "VolumeFillFailed", format!("node {name:?}: {error}")))
+            .into_iter()
+            .collect(),
+        (Task::Provide(spec), _) => {
+            let installation = node.annotations().get(INSTALLATION);
+            if !spec.awaits_fill() && spec.installation.as_ref() == installation {
+                return Vec::new();
+            }
+
+            let filled = set_annotations(volume, json!({FILL: Fill::Done.to_string(), INSTALLATION: installation}));
+            let event = claim.map(|claim| match outcome {
+                Outcome::Restored => {
+                    warning(claim, "VolumeRestored", format!("node {name:?} restored the newest backup"))
+                }
+                _ => normal(claim, "VolumeFilled", format!("the data is in place on node {name:?}")),
+            });
+            std::iter::once(filled).chain(event).collect()
+        }
+    }
+}
+
+fn set_annotations(volume: &PersistentVolume, annotations: Value) -> Action {
+    Action::merge(target(volume), at_version(volume, json!({"metadata": {"annotations": annotations}})))
+}
+
+/// After a change of owner, pods on another node can never mount the volume. They get no grace period: their node is lost,
+/// or a move has kept them from starting.
+fn delete_stranded_pods(cache: &Cache, volume: &PersistentVolume) -> Vec<Action> {
+    let claim = volume.spec.claim_ref.as_ref().and_then(|own| cache.claims.get(&own.key()));
+    let has_new_owner = Fill::of(volume.annotations()) == Some(Fill::Backup);
+    let Some(claim) = claim.as_deref().filter(|claim| has_new_owner && volume.is_for(claim)) else { return Vec::new() };
+
+    let stranded = cache.pods.select(claim.namespace(), |pod| {
+        let node = &pod.spec.node_name;
+        !node.is_empty() && !is_owned_by(volume, node) && !pod.is_finished() && pod.uses(claim)
+    });
+    let deletions = stranded.iter().map(|pod| Delete::of(target(pod.as_ref()), Some(pod.uid().to_owned())));
+    deletions.map(|delete| Action::Delete(Delete { grace_seconds: Some(0), ..delete })).collect()
+}
+
+/// Lets the pods start again where they were, if `quorate volume move` has stopped renewing its deadline.
+fn end_abandoned_move(volume: &PersistentVolume, now: Timestamp, plan: &mut Plan) {
+    let Some(deadline) = volume.annotations().get(MOVING_UNTIL) else { return };
+    let deadline: Timestamp = deadline.parse().unwrap_or(now);
+
+    match Duration::try_from(deadline.duration_since(now)) {
+        Ok(left) if !left.is_zero() => plan.look_again_in(left),
+        _ => plan.actions.extend([
+            set_annotations(volume, json!({MOVING_UNTIL: null, BACKUP_REQUEST: null})),
+            warning(
+                volume,
+                "VolumeMoveAbandoned",
+                "`quorate volume move` did not finish; the volume stays on its node",
+            ),
+        ]),
+    }
+}
