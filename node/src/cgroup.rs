@@ -17,12 +17,14 @@ use crate::pod_spec::{ContainerKind, PodKey, Qos, containers, qos};
 
 mod allocatable;
 mod fencing;
+mod freezer;
 mod huge_pages;
 mod sample;
 mod systemd;
 mod usage;
 
 pub(crate) use allocatable::PodsLimits;
+pub(crate) use freezer::{Freezer, was_paused_since};
 pub(crate) use sample::{DiskIo, Sample, Sampler};
 pub(crate) use usage::Gauge;
 

@@ -241,6 +241,12 @@ impl Task {
             }
             let began = self.env.clock.now();
             let (verdict, warning) = self.check().perform().await;
+            // A pod that was paused for a copy of its volumes could not answer.
+            let uid = self.pod.metadata.uid.as_deref().unwrap_or_default();
+            if !matches!(verdict, Verdict::Healthy) && crate::cgroup::was_paused_since(uid, began) {
+                self.env.clock.sleep(period).await;
+                continue;
+            }
             self.tally.count(&self.spec.name, self.kind, &verdict, self.env.clock.now() - began);
             if let Some(warning) = warning {
                 let message = format!("{} probe warning: {warning}", self.kind.title());

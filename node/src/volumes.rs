@@ -31,6 +31,7 @@ mod host;
 mod isolated;
 mod key;
 mod layout;
+mod mirror;
 mod mount_table;
 mod mounts;
 pub(crate) mod persistent;
@@ -178,6 +179,10 @@ impl Volumes {
     /// Adds claims, CSI and NFS volumes, which are refused otherwise, and the kubelet's layout.
     pub(crate) fn with_persistent(self, persistent: Arc<Persistent>) -> Self {
         Self { persistent: Some(persistent), ..self }
+    }
+
+    pub(crate) fn persistent(&self) -> Option<&Arc<Persistent>> {
+        self.persistent.as_ref()
     }
 
     /// Where a mounted claim or CSI volume of a pod is on the node.

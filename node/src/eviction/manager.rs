@@ -14,7 +14,7 @@ use super::monitor::{Breach, Monitor};
 use super::{EvictionOptions, Signal, victim};
 use crate::events::{Level, node_reference};
 use crate::instruments::KUBELET;
-use crate::machine::Levels;
+use crate::machine::{FileSystem, Levels};
 use crate::pod::PodKey;
 use crate::pod::manager::is_over;
 use crate::pod::memory::Verdict;
@@ -56,6 +56,9 @@ pub(crate) async fn start(
     options: EvictionOptions,
     scope: &Scope,
 ) -> Result<(), RuntimeError> {
+    if let Some(volumes) = runner.host.as_ref().and_then(|host| host.volumes.persistent()) {
+        volumes.set_soft_thresholds(options.soft.clone());
+    }
     let mut evictor = Evictor {
         collector: Collector::of(&runner),
         monitor: Monitor::new(runner.config.eviction_hard.clone(), options.clone()),
@@ -112,6 +115,8 @@ impl Evictor {
     }
 
     async fn measure(&mut self) -> Option<(Levels, Option<Breach>)> {
+        // Asked on both sides of the measurement, during which a purge may end or become necessary.
+        let was_purging = self.is_purging_trash().await;
         let measured = self.collector.levels().await;
         let was_blind = std::mem::replace(&mut self.is_blind, measured.is_err());
         let mut levels = match measured {
@@ -129,11 +134,19 @@ impl Evictor {
         {
             levels.memory.left = levels.memory.left.min(left);
         }
+        // The monitor skips a disk of size 0, so the trash causes neither an eviction nor disk pressure.
+        let without_disks = Levels { node_disk: FileSystem::default(), image_disk: FileSystem::default(), ..levels };
+        let observed = if was_purging || self.is_purging_trash().await { without_disks } else { levels };
         let now = self.runner.env.clock.now();
-        let breach = self.monitor.observe(&levels, now);
+        let breach = self.monitor.observe(&observed, now);
         let pressure = self.monitor.pressure(now);
         self.shared.pressure.send_if_modified(|known| std::mem::replace(known, pressure) != pressure);
         Some((levels, breach))
+    }
+
+    async fn is_purging_trash(&self) -> bool {
+        let Some(volumes) = self.runner.host.as_ref().and_then(|host| host.volumes.persistent()) else { return false };
+        volumes.is_freeing_space().await
     }
 
     fn is_finished(&self, pod: &Pod) -> bool {

@@ -7,19 +7,23 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope, blocking};
+pub(crate) use quorate_local_volumes::volume::VolumeId;
 use quorate_reflector::client::{Client, Resource};
 
 use self::claim::Bound;
 use self::damaged::Damaged;
 pub(crate) use self::error::PersistentError;
+pub(crate) use self::instant_copy::{CopyError, InstantCopy};
 use self::monitor::Monitor;
 pub(crate) use self::monitor::VolumeUsage;
 pub(crate) use self::record::is_released_link;
 use self::record::{Key, Record, Stored};
+use self::space::Space;
 use super::{Failure, SetUpFailure, mount_table};
 use crate::config::{Config, RuntimeChoice};
 use crate::csi::Drivers;
@@ -35,15 +39,20 @@ mod damaged;
 mod directories;
 mod error;
 mod expansion;
+mod instant_copy;
 mod local;
 mod monitor;
 mod nfs;
 pub(crate) mod node_object;
 mod ownership;
 mod paths;
+mod purge;
 mod reconstruct;
 mod record;
 mod release;
+mod requests;
+mod space;
+mod trash;
 
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
@@ -75,6 +84,15 @@ pub(crate) struct Persistent {
     monitors: Mutex<BTreeMap<Key, Monitor>>,
     /// One operation at a time on each volume, by [`Record::id`].
     locks: Locks,
+    /// Identifies this data directory.
+    installation: Option<String>,
+    cgroup_root: String,
+    space: Mutex<Space>,
+    /// Distinguishes this agent's scratch directories from leftovers.
+    scratch_prefix: String,
+    /// False while the trash is known to be empty, which spares the measurements.
+    has_trash: AtomicBool,
+    is_purge_failing: AtomicBool,
 }
 
 /// One volume of one pod.
@@ -150,16 +168,28 @@ impl Persistent {
             if is_simulated { Stored::default() } else { blocking(move || record::load(&stored)).await };
         let released: Vec<Key> =
             records.iter().filter(|(_, own)| own.is_released).map(|(key, _)| key.clone()).collect();
+        let mut installation = None;
+        let mut scratch_prefix = String::new();
         if !is_simulated {
             let (root, now) = (root.clone(), env.clock.wall());
-            if let Err(error) = blocking(move || directories::begin(&root, now)).await {
-                tracing::warn!(%error, "cannot record the node's first start; a volume that a reinstallation lost is not noticed");
+            match blocking(move || directories::begin(&root, now)).await {
+                Ok(first_start) => installation = first_start.map(|time| time.to_string()),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot record the node's first start; a volume that a reinstallation lost is not noticed");
+                }
             }
+            scratch_prefix = env.random.suffix(8);
         }
         let api = Client::new(objects.client(), env.clone());
         let this = Arc::new(Self {
             drivers: Arc::new(Drivers::new(config.name.clone(), &root, api.clone(), env.clock.clone())),
             node: config.name.clone(),
+            installation,
+            cgroup_root: config.cgroup_root.clone(),
+            space: Mutex::new(Space { root: root.clone(), hard: config.eviction_hard.clone(), soft: None }),
+            scratch_prefix,
+            has_trash: AtomicBool::new(!is_simulated),
+            is_purge_failing: AtomicBool::new(false),
             root,
             is_simulated,
             objects: objects.clone(),
@@ -175,6 +205,9 @@ impl Persistent {
         });
         if !is_simulated {
             this.find_orphans().await;
+            scope.spawn_until_cancelled("volume-copies", Arc::clone(&this).clean_up_copies());
+            scope.spawn_lasting_until_cancelled("volume-trash", Arc::clone(&this).keep_space_free());
+            scope.spawn_lasting_until_cancelled("volume-requests", Arc::clone(&this).follow_built_in(own_node.clone()));
         }
         let (follower, drivers) = (Arc::clone(&this), this.drivers());
         scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node(own_node).await });

@@ -2,13 +2,16 @@
 //! database start afresh. So each is marked outside `volumes`, which may be a disk that failed to mount.
 
 use std::fs::{self, Permissions};
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use jiff::{SignedDuration, Timestamp};
 use quorate_env::durable::{self, Access};
+use quorate_local_volumes::node::TrashEntry;
+use quorate_local_volumes::volume::{Fill, Spec, VolumeId};
 
-use super::PersistentError;
+use super::{PersistentError, trash};
 use crate::volumes::{DIRECTORY_MODE, remove};
 
 const MARKS: &str = "volumes-created";
@@ -17,8 +20,47 @@ const SINCE: &str = ".since";
 /// Between the node's clock and the members'.
 const MAX_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
-pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<()> {
-    mark(root, SINCE, &now.to_string())
+/// A mark's content: the generation, then ` filling` until the data is in place. Release 0.2.0 wrote empty marks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Mark {
+    generation: u64,
+    is_filling: bool,
+}
+
+impl Mark {
+    fn read(root: &Path, name: &str) -> std::io::Result<Option<Self>> {
+        let file = root.join(MARKS).join(name);
+        let bytes = match fs::read(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+
+        let text = String::from_utf8_lossy(&bytes);
+        let mut words = text.split_whitespace();
+        let generation = words.next().map_or(Ok(0), str::parse).map_err(|_| {
+            std::io::Error::other(format!(
+                "{} is damaged; delete it if the directory has the current data",
+                file.display()
+            ))
+        })?;
+        Ok(Some(Self { generation, is_filling: words.next() == Some("filling") }))
+    }
+
+    fn write(self, root: &Path, name: &str) -> std::io::Result<()> {
+        let text = format!("{}{}", self.generation, if self.is_filling { " filling" } else { "" });
+        durable::create_dir_all(&root.join(MARKS), Access::Default)?;
+        durable::write(&root.join(MARKS).join(name), text.as_bytes(), Access::Default)
+    }
+}
+
+pub(super) fn path(root: &Path, name: &str) -> PathBuf {
+    root.join("volumes").join(name)
+}
+
+/// Returns the time of the first start.
+pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<Option<Timestamp>> {
+    mark(root, SINCE, &now.to_string())?;
+    Ok(first_start(&root.join(MARKS).join(SINCE)))
 }
 
 /// An existing mark stays, so a full disk keeps no volume from being mounted again.
@@ -41,28 +83,77 @@ fn first_start(file: &Path) -> Option<Timestamp> {
     })
 }
 
-/// `created` is the time of the PersistentVolume.
-pub(super) fn provide(
-    root: &Path,
-    name: &str,
-    created: Option<Timestamp>,
-    now: Timestamp,
-) -> Result<(), PersistentError> {
-    let (path, marks) = (root.join("volumes").join(name), root.join(MARKS));
+/// Finds the directory, takes it out of the trash, or creates it for a new volume. Returns false if it has to be filled.
+pub(super) fn provide(root: &Path, name: &str, spec: &Spec, now: Timestamp) -> Result<bool, PersistentError> {
+    let path = path(root, name);
     let described = |error| PersistentError::io(&path, error);
-    if !path.try_exists().map_err(described)? {
-        let since = first_start(&marks.join(SINCE));
-        // The clock was ahead at the first start: that time says nothing about a volume that was created just now.
-        let is_new = created.is_some_and(|created| now.duration_since(created).abs() <= MAX_SKEW);
-        let since = since.filter(|since| *since <= now || !is_new);
-        if marks.join(name).try_exists().map_err(described)?
-            || since.zip(created).is_some_and(|(since, created)| since.duration_since(created) > MAX_SKEW)
-        {
+    let id = VolumeId { name: name.to_owned(), generation: spec.generation };
+
+    // A higher generation is current too: the store was restored to an earlier time.
+    let mark = Mark::read(root, name).map_err(described)?;
+    let current = mark.filter(|mark| mark.generation >= spec.generation);
+    let has_existed = current.is_some_and(|mark| !mark.is_filling);
+
+    if path.try_exists().map_err(described)? {
+        // A directory without a mark is on a disk that has outlasted a reinstallation.
+        if current.is_none() && (mark.is_some() || spec.fill == Some(Fill::Backup)) {
+            return Ok(false);
+        }
+    } else if !trash::take(root, &id, &path).map_err(described)? {
+        if has_existed {
             return Err(PersistentError::DirectoryMissing(path));
+        }
+        if mark.is_some() || !is_new(spec, first_start(&root.join(MARKS).join(SINCE)), now) {
+            return Ok(false);
         }
         create(&path).map_err(described)?;
     }
-    mark(root, name, "").map_err(described)
+
+    if !has_existed {
+        end_fill(root, &id).map_err(described)?;
+    }
+    Ok(true)
+}
+
+/// Whether a volume that this installation has never had cannot have had data elsewhere.
+fn is_new(spec: &Spec, first_start: Option<Timestamp>, now: Timestamp) -> bool {
+    if spec.fill.is_some() {
+        return false;
+    }
+    let Some((since, created)) = first_start.zip(spec.created) else { return true };
+
+    match &spec.installation {
+        Some(installation) if *installation == since.to_string() => true,
+        // The Node may still have named the previous installation when the volume was provisioned.
+        Some(_) => created > since && !spec.may_have_backup,
+        None if spec.may_have_backup => created > since,
+        None => {
+            // The clock was ahead at the first start: that time says nothing about a volume that was created just now.
+            let was_ahead = since > now && now.duration_since(created).abs() <= MAX_SKEW;
+            was_ahead || since.duration_since(created) <= MAX_SKEW
+        }
+    }
+}
+
+/// From here on, a directory of this name has this generation: a fill puts it there whole, or an administrator creates it.
+pub(super) fn begin_fill(root: &Path, id: &VolumeId) -> std::io::Result<()> {
+    Mark { generation: id.generation, is_filling: true }.write(root, &id.name)
+}
+
+pub(super) fn end_fill(root: &Path, id: &VolumeId) -> std::io::Result<()> {
+    durable::sync(&root.join("volumes"))?;
+    Mark { generation: id.generation, is_filling: false }.write(root, &id.name)
+}
+
+/// The directory's id, if it exists and is of an earlier generation.
+pub(super) fn older_than(root: &Path, id: &VolumeId) -> std::io::Result<Option<VolumeId>> {
+    let generation = Mark::read(root, &id.name)?.map_or(0, |mark| mark.generation);
+    let is_older = generation < id.generation && path(root, &id.name).try_exists()?;
+    Ok(is_older.then(|| VolumeId { name: id.name.clone(), generation }))
+}
+
+pub(super) fn is_present(root: &Path, id: &VolumeId) -> std::io::Result<bool> {
+    Ok(path(root, &id.name).try_exists()? && older_than(root, id)?.is_none())
 }
 
 /// The mode is set before the directory gets its name, so a crash cannot leave one that containers may not write to.
@@ -76,11 +167,34 @@ fn create(path: &Path) -> std::io::Result<()> {
 
 /// The mark goes first, so that a deletion that was interrupted can be repeated.
 pub(super) fn delete(root: &Path, name: &str) -> Result<(), PersistentError> {
-    let (path, mark) = (root.join("volumes").join(name), root.join(MARKS).join(name));
-    if mark.exists() && !path.exists() {
+    let path = path(root, name);
+    let described = |error| PersistentError::io(&path, error);
+    if !path.exists() && Mark::read(root, name).map_err(described)?.is_some_and(|mark| !mark.is_filling) {
         return Err(PersistentError::DirectoryMissing(path));
     }
-    durable::remove(&mark).and_then(|()| remove::tree(&path)).map_err(|error| PersistentError::io(&path, error))
+
+    durable::remove(&root.join(MARKS).join(name)).and_then(|()| remove::tree(&path)).map_err(described)
+}
+
+/// Moves the directory to the trash. The mark goes last, since it has the generation.
+pub(super) fn discard(root: &Path, id: &VolumeId, entry: TrashEntry) -> Result<(), PersistentError> {
+    let path = path(root, &id.name);
+    let described = |error| PersistentError::io(&path, error);
+    let mark = Mark::read(root, &id.name).map_err(described)?;
+    let id =
+        VolumeId { generation: mark.map_or(id.generation, |mark| mark.generation.min(id.generation)), ..id.clone() };
+
+    if path.try_exists().map_err(described)? {
+        let is_expendable = entry.expires.is_some();
+        match trash::put(root, &id, &path, entry) {
+            // Deleting a claim is how a full disk is freed.
+            Err(error) if is_expendable && error.kind() == ErrorKind::StorageFull => return delete(root, &id.name),
+            moved => moved.map_err(described)?,
+        }
+    } else if trash::get(root, &id).map_err(described)?.is_none() {
+        return delete(root, &id.name);
+    }
+    durable::remove(&root.join(MARKS).join(&id.name)).map_err(described)
 }
 
 #[cfg(test)]
@@ -88,7 +202,8 @@ mod tests {
     use super::*;
 
     fn provide(root: &Path, name: &str, created: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
-        super::provide(root, name, created, now).map_err(|error| error.to_string())
+        let provided = super::provide(root, name, &Spec { created, ..Spec::default() }, now);
+        provided.map_err(|error| error.to_string())?.then_some(()).ok_or_else(|| missing(&path(root, name)))
     }
 
     fn delete(root: &Path, name: &str) -> Result<(), String> {
@@ -122,6 +237,43 @@ mod tests {
             [Ok(()), Ok(()), Ok(())]
         );
         assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_volume_that_had_data_elsewhere_is_never_created_empty() {
+        let now = Timestamp::from_second(10_000).unwrap();
+        let recent = Spec { created: Some(now - SignedDuration::from_secs(1)), ..Spec::default() };
+        let own = Spec { installation: Some(now.to_string()), ..recent.clone() };
+
+        for (spec, expected) in [
+            (recent.clone(), true),
+            (Spec { may_have_backup: true, ..own.clone() }, true),
+            (Spec { fill: Some(Fill::Done), ..own }, false),
+            (Spec { installation: Some("another".to_owned()), ..recent.clone() }, false),
+            (Spec { may_have_backup: true, ..recent }, false),
+        ] {
+            assert_eq!(is_new(&spec, Some(now), now), expected, "{spec:?}");
+        }
+    }
+
+    #[test]
+    fn stored_directories_serve_only_their_own_generation() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let copied = std::process::Command::new("cp").args(["-r", "tests/golden/volumes-trash/."]).arg(root).status();
+        assert!(copied.unwrap().success());
+        let data = |name: &str, generation| {
+            let spec = Spec { generation, fill: Some(Fill::Done), ..Spec::default() };
+            let is_there = super::provide(root, name, &spec, Timestamp::UNIX_EPOCH).unwrap();
+            is_there.then(|| fs::read_to_string(path(root, name).join("data")).unwrap())
+        };
+
+        assert_eq!(trash::list(root).unwrap().0.pop_first().unwrap().1.claim, "shop/db");
+        assert_eq!(data("unfilled", 7), None);
+        for (name, generation) in [("released", 0), ("moved", 7), ("renamed", 7), ("deleted", 7)] {
+            assert_eq!(data(name, generation + 1), None, "{name}");
+            assert_eq!(data(name, generation).as_deref(), Some(name));
+        }
     }
 
     #[test]

@@ -81,8 +81,18 @@ pub(crate) enum PersistentError {
         "the volume's directory {0} is missing: mount its disk or restore it, or give up its data with `mkdir -m 777 {0}`"
     )]
     DirectoryMissing(PathBuf),
-    #[error("a pod still uses the directory; it is deleted when that pod has stopped")]
+    #[error("a pod still uses the directory; the node tries again when that pod has stopped")]
     DirectoryInUse,
+    #[error("the volume's data is not in place yet; see the claim's events")]
+    NotFilled,
+    #[error("`quorate volume move` is moving the volume to another node")]
+    Moving,
+    #[error("the volume has moved to node {0:?}; delete this pod")]
+    Moved(String),
+    #[error("the source claim was not copied: {0}")]
+    Clone(String),
+    #[error("no backup was restored: {cause}. To give up the data instead, run `mkdir -m 777 {path}` on the node")]
+    Restore { path: PathBuf, cause: String },
     #[error("{path} is not a {expected}")]
     FileType { path: PathBuf, expected: &'static str },
     #[error("invalid fsType {0:?} (examples: ext4, xfs)")]

@@ -9,6 +9,7 @@ use std::process::Command;
 
 use nix::mount::MsFlags;
 use quorate_api::quantity::Quantity;
+use quorate_local_volumes::volume::{self, Fill, MOVING_UNTIL, PROVISIONER, Spec};
 use quorate_reflector::client::text;
 use serde_json::Value;
 
@@ -19,7 +20,6 @@ use crate::csi::CALL_LIMIT;
 use crate::kubelet_paths::{KUBELET_DIR, is_same};
 use crate::volumes::{host, isolated, mount_table};
 
-const PROVISIONER: &str = "quorate.io/local";
 /// The exit code of `blkid` for a device without any signature.
 const BLANK: i32 = 2;
 
@@ -45,12 +45,9 @@ impl Persistent {
         if is_built_in {
             path = self.volumes_dir().join(name);
             let size = Quantity::parse(text(spec, "/capacity/storage")).unwrap_or_default().value().unsigned_abs();
-            record.built_in =
-                Some((format!("{}/{}", text(spec, "/claimRef/namespace"), text(spec, "/claimRef/name")), size));
-            let (root, name, created) =
-                (self.root.clone(), name.to_owned(), text(metadata, "/creationTimestamp").parse().ok());
-            let now = self.env.clock.wall();
-            self.isolate(&path, move || directories::provide(&root, &name, created, now)).await?;
+            let claim = format!("{}/{}", text(spec, "/claimRef/namespace"), text(spec, "/claimRef/name"));
+            record.built_in = Some((claim.clone(), size));
+            self.admit_built_in(bound, claim, record.is_ready).await?;
         }
         let mut options = bound.mount_options();
         let needs_mount = !options.is_empty();
@@ -83,6 +80,52 @@ impl Persistent {
         record.is_mount = record.path == target;
         self.keep(&at.key(), record).await?;
         Ok(!self.is_shared(at.uid, &record.id))
+    }
+
+    /// Fails unless the pod may have the directory, and the directory has the volume's data.
+    async fn admit_built_in(&self, bound: &Bound, claim: String, is_mounted: bool) -> Result<(), PersistentError> {
+        let annotations = quorate_local_volumes::annotations(&bound.volume);
+        let spec = Spec::new(&annotations, claim, text(&bound.volume, "/metadata/creationTimestamp").parse().ok());
+        if let Some(owner) = volume::owner(&annotations).filter(|owner| spec.generation > 0 && **owner != self.node) {
+            return Err(PersistentError::Moved(owner.clone()));
+        }
+        if !is_mounted && annotations.contains_key(MOVING_UNTIL) {
+            return Err(PersistentError::Moving);
+        }
+        // Until the volume records the restore, it may be sent to yet another node without a new backup.
+        if !is_mounted && spec.fill == Some(Fill::Backup) {
+            return Err(PersistentError::NotFilled);
+        }
+
+        if self.provide(bound.volume_name(), &spec).await? {
+            Ok(())
+        } else if spec.awaits_fill() || spec.may_have_backup {
+            Err(PersistentError::NotFilled)
+        } else {
+            Err(PersistentError::DirectoryMissing(directories::path(&self.root, bound.volume_name())))
+        }
+    }
+
+    /// See [`directories::provide`]. The caller holds the volume's lock.
+    pub(super) async fn provide(&self, name: &str, spec: &Spec) -> Result<bool, PersistentError> {
+        let path = directories::path(&self.root, name);
+        let root = self.root.clone();
+        let name = name.to_owned();
+        let spec = spec.clone();
+        let now = self.env.clock.wall();
+        self.isolate(&path, move || directories::provide(&root, &name, &spec, now)).await
+    }
+
+    /// As [`Self::isolate`] for a built-in volume, without a time limit. `work` gets the node's directory.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, PersistentError> {
+        let path = directories::path(&self.root, name);
+        let root = self.root.clone();
+        let done = isolated::run(&format!("local {}", path.display()), move || work(&root)).await;
+        done.flatten().map_err(|error| PersistentError::io(&path, error))
     }
 
     /// Work on a device or a directory that may be dead. A retry waits for the attempt before it.

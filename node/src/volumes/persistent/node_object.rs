@@ -4,20 +4,23 @@
 //! A node may read only the volumes of its own pods, so the provisioner asks for a deletion by an annotation here.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use quorate_env::blocking;
+use quorate_local_volumes::Annotations;
+pub(crate) use quorate_local_volumes::node::VOLUMES_DIRECTORY;
+use quorate_local_volumes::node::{DELETE_PREFIX, DONE, Deletion, TrashEntry, decode, encode};
+use quorate_local_volumes::volume::{INSTALLATION, VolumeId};
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
+use super::requests::Running;
 use super::{NODES, Persistent, PersistentError, checked, directories};
 use crate::own_node::OwnNode;
 
-pub(crate) const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-const DELETE_PREFIX: &str = "delete.volumes.quorate.io/";
-const DONE: &str = "done";
 /// How often the last known state of the Node is looked at again, which repeats whatever has failed.
 const REPAIR_PERIOD: Duration = Duration::from_secs(10);
 
@@ -36,6 +39,33 @@ pub(crate) fn all_deleted(node: &Node) -> Option<Value> {
 impl Persistent {
     fn node_path(&self) -> String {
         NODES.path("", &self.node)
+    }
+
+    pub(super) async fn current_annotations(&self) -> Result<Annotations, PersistentError> {
+        Ok(quorate_local_volumes::annotations(&self.api.request(&Request::get(&self.node_path())).await?))
+    }
+
+    pub(super) async fn annotate(&self, annotations: Value) -> Result<(), PersistentError> {
+        self.api.patch(&self.node_path(), &json!({"metadata": {"annotations": annotations}})).await?;
+        Ok(())
+    }
+
+    /// Follows the requests and the trash. It is apart from [`Self::follow_node`], which a long purge must not delay.
+    pub(super) async fn follow_built_in(self: Arc<Self>, mut own: OwnNode) {
+        let mut running = Running::new();
+        loop {
+            let node = own.borrow_and_update().clone();
+            if let Some(annotations) = node.as_ref().and_then(|node| node.metadata.annotations.as_ref()) {
+                self.follow_requests(annotations, &mut running);
+                if let Err(why) = Box::pin(self.reconcile_trash(annotations)).await {
+                    tracing::debug!(%why, "the trash was not purged or not listed");
+                }
+            }
+
+            if let Ok(Err(_ended)) = self.env.clock.timeout(REPAIR_PERIOD, own.changed()).await {
+                return;
+            }
+        }
     }
 
     pub(super) async fn follow_node(&self, mut own: OwnNode) {
@@ -64,9 +94,10 @@ impl Persistent {
 
     async fn reconcile(&self, annotations: &Value, in_use: &Value) -> Result<(), PersistentError> {
         let directory = self.volumes_dir().display().to_string();
-        let wanted = json!({VOLUMES_DIRECTORY: directory, MANAGED: (!self.is_simulated).then_some("true")});
-        if [VOLUMES_DIRECTORY, MANAGED].iter().any(|key| annotations[key] != wanted[key]) {
-            self.api.patch(&self.node_path(), &json!({"metadata": {"annotations": wanted}})).await?;
+        let managed = (!self.is_simulated).then_some("true");
+        let wanted = json!({VOLUMES_DIRECTORY: directory, MANAGED: managed, INSTALLATION: self.installation});
+        if [VOLUMES_DIRECTORY, MANAGED, INSTALLATION].iter().any(|key| annotations[key] != wanted[key]) {
+            self.annotate(wanted).await?;
         }
         if !items(in_use, "").iter().map(|id| text(id, "")).eq(self.in_use(in_use).iter().map(String::as_str)) {
             self.report_in_use().await?;
@@ -81,33 +112,56 @@ impl Persistent {
 
     async fn answer(&self, request: &str, volume: &str) -> Result<(), PersistentError> {
         // The watch may lag behind a request that was withdrawn.
-        let node = self.api.request(&Request::get(&self.node_path())).await?;
-        let Some(state) = node["metadata"]["annotations"][request].as_str().filter(|state| *state != DONE) else {
-            return Ok(());
+        let annotations = self.current_annotations().await?;
+        let Some(state) = annotations.get(request).filter(|state| *state != DONE) else { return Ok(()) };
+
+        let answer = match decode::<Deletion>(state).filter(|_| !self.is_simulated) {
+            None => self.delete(volume).await.map_or_else(|error| error.to_string(), |()| DONE.to_owned()),
+            Some(deletion) => match self.move_to_trash(volume, &deletion).await {
+                // An undo must find either the PersistentVolume or the entry.
+                Ok(()) => self.publish_trash(&annotations).await.map(|()| DONE.to_owned())?,
+                Err(error) => encode(&Deletion { error: Some(error.to_string()), ..deletion }),
+            },
         };
-        let answer = self.delete(volume).await.map_or_else(|error| error.to_string(), |()| DONE.to_owned());
-        if answer == state {
-            return Ok(());
-        }
-        self.api.patch(&self.node_path(), &json!({"metadata": {"annotations": {request: answer}}})).await?;
-        Ok(())
+        if answer == *state { Ok(()) } else { self.annotate(json!({request: answer})).await }
     }
 
-    pub(super) async fn delete(&self, volume: &str) -> Result<(), PersistentError> {
+    pub(super) fn check_unused(&self, volume: &str) -> Result<(), PersistentError> {
         let directory = self.volumes_dir().join(checked(volume)?);
-        let _alone = self.locks.lock(volume).await;
         if let Some((_, damage)) = self.damage().pop_first() {
             return Err(PersistentError::MaybeInUse(damage));
         }
         if self.records.lock().values().any(|record| record.id == volume || record.path == directory) {
             return Err(PersistentError::DirectoryInUse);
         }
+        Ok(())
+    }
+
+    pub(super) async fn delete(&self, volume: &str) -> Result<(), PersistentError> {
+        let _alone = self.locks.lock(volume).await;
+        self.check_unused(volume)?;
         if self.is_simulated {
             return Ok(());
         }
-        tracing::info!(directory = %directory.display(), "deleting a released volume");
-        let (root, name) = (self.root.clone(), volume.to_owned());
-        blocking(move || directories::delete(&root, &name)).await
+
+        tracing::info!(volume, "deleting a released volume");
+        let name = volume.to_owned();
+        self.on_disk(volume, move |root| Ok(directories::delete(root, &name))).await?
+    }
+
+    async fn move_to_trash(&self, volume: &str, deletion: &Deletion) -> Result<(), PersistentError> {
+        let _alone = self.locks.lock(volume).await;
+        self.check_unused(volume)?;
+
+        let id = VolumeId { name: volume.to_owned(), generation: deletion.generation };
+        let since = self.env.clock.wall();
+        let expires = since.checked_add(Duration::from_secs(deletion.keep_seconds.into())).ok();
+        let entry = TrashEntry { claim: deletion.claim.clone(), since, expires, bytes: 0 };
+
+        tracing::info!(volume, "moving a released volume to the trash");
+        self.on_disk(volume, move |root| Ok(directories::discard(root, &id, entry))).await??;
+        self.has_trash.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// `listed` is the Node's current list.
