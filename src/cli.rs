@@ -38,6 +38,9 @@ pub(crate) enum Command {
     Restore(command::restore::Restore),
     /// Make a new cluster from the data directory of a stopped member whose quorum is lost for good.
     Recover(command::recover::Recover),
+    /// List volumes, empty their trash, and recover or move them to another node.
+    #[command(subcommand)]
+    Volume(command::volume::Volume),
     /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
     Node(Box<Node>),
     /// Check this machine for what a node needs, and print the fix for each failure.

@@ -25,6 +25,7 @@ pub(crate) mod support_bundle;
 pub(crate) mod token;
 pub(crate) mod up;
 pub(crate) mod upgrade;
+pub(crate) mod volume;
 pub(crate) mod why;
 pub(crate) mod witness;
 

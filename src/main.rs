@@ -94,6 +94,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Node(flags) => command::node::run(&flags),
         Command::Snapshot(flags) => command::snapshot::run(&flags),
         Command::History(flags) => command::history::run(&flags),
+        Command::Volume(command) => command::volume::run(&command),
         Command::Restore(flags) => command::restore::run(&flags),
         Command::Recover(flags) => command::recover::run(&flags),
         Command::Doctor(flags) => command::doctor::run(&flags),

@@ -1,10 +1,20 @@
 //! The volumes of the built-in class: their trash, and giving them to another node.
 
-pub mod trash;
+pub mod inventory;
+pub mod plan;
+pub mod relocate;
+pub(crate) mod trash;
+
+use std::time::Duration;
 
 use quorate_local_volumes::{annotations, node, volume};
-use quorate_reflector::client::{items, text};
+use quorate_reflector::client::{Resource, items, text};
 use serde_json::Value;
+
+const NODES: Resource = Resource::new("v1", "nodes", "Node");
+const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+const POLL: Duration = Duration::from_millis(500);
 
 /// The node that has the data. `None` for a volume of another provisioner.
 pub(crate) fn owner(volume: &Value) -> Option<&str> {
@@ -16,6 +26,31 @@ pub(crate) fn owner(volume: &Value) -> Option<&str> {
 pub(crate) fn is_supported_by(node: &Value) -> bool {
     let features = items(node, "/status/declaredFeatures").iter().filter_map(Value::as_str);
     node::answers_requests(&annotations(node), features)
+}
+
+/// Whether an administrator has given the node up, by deleting or by tainting it.
+fn is_lost(node: Option<&Value>) -> bool {
+    node.is_none_or(|node| items(node, "/spec/taints").iter().any(|taint| taint["key"] == OUT_OF_SERVICE))
+}
+
+/// No pod has mounted such a volume on its present node, so it can go to another without a backup.
+fn awaits_restore(volume: &Value) -> bool {
+    volume::Fill::of(&annotations(volume)) == Some(volume::Fill::Backup)
+}
+
+/// Whether an unfinished pod names the volume's claim.
+fn uses(pod: &Value, volume: &Value) -> bool {
+    let claim = &volume["spec"]["claimRef"];
+
+    pod["metadata"]["namespace"] == claim["namespace"]
+        && !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
+        && items(pod, "/spec/volumes").iter().any(|own| own["persistentVolumeClaim"]["claimName"] == claim["name"])
+}
+
+/// `NAMESPACE/NAME`
+fn claim_of(volume: &Value) -> String {
+    let claim = volume["spec"].get("claimRef");
+    claim.map(|claim| format!("{}/{}", text(claim, "/namespace"), text(claim, "/name"))).unwrap_or_default()
 }
 
 fn name(object: &Value) -> &str {

@@ -95,7 +95,7 @@ fn render(plan: &Plan) -> anyhow::Result<String> {
     Ok(format!("{text}\n{notes}Backups hold objects, never the data in volumes. Newer objects are not deleted.\n"))
 }
 
-fn confirm() -> anyhow::Result<()> {
+pub(super) fn confirm() -> anyhow::Result<()> {
     ensure!(std::io::stdin().is_terminal(), "nothing was changed: there is no terminal to ask at; pass --yes");
     command::print("Continue? [y/N] ")?;
     let mut answer = String::new();
