@@ -321,6 +321,7 @@ bench-scale: root tools ## What up to 100,000 simulated nodes and their pods cos
 bench-backup: root tools ## A restore of 50,000 pods from S3, an undo of 1,000 objects, what backups cost, and the recovery of a volume of 1 GB (needs micromamba)
 	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure
 	MEGABYTES=900 tests/backup/run $(BUILT)/quorate volume_recover volume_disaster
+	tests/backup/run $(BUILT)/quorate local_figure
 
 bench-jobs: root tools ## One-pod Jobs and a large Deployment on simulated nodes, beside upstream's control plane: JOBS=N, PODS=N, NODES=N (needs Go)
 	bench/jobs
