@@ -61,7 +61,7 @@ function summary(row, { address, version, usage }) {
     ];
   }
   if (row.table === 'Service') return [['Type', row.type], ['Cluster IP', row.address], ['External', row.external], ['Ports', row.ports]];
-  if (row.table === 'PersistentVolumeClaim') return [['Size', row.size], ['Class', row.class], ['Access', row.modes], ['Volume', row.volume]];
+  if (row.table === 'PersistentVolumeClaim') return [['Size', row.size], ['Class', row.class], ['Access', row.modes], ['Volume', row.volume], ['Last backup', row.backedUp && `${age(row.backedUp)} ago`]];
   if (!WORKLOADS.includes(row.table)) return [['Strategy', row.strategy]];
   return [[row.schedule ? 'Schedule' : 'Ready', replicas(row)], ['Images', row.images], ['Controlled by', ownerLink(row)]];
 }

@@ -73,6 +73,8 @@ export const claimsView = table({
   noun: 'claims', tables: ['PersistentVolumeClaim'], rows: () => rows('PersistentVolumeClaim'), sortBy: 'Status', target: openHref,
   columns: [
     NAME, STATUS, NAMESPACE, plain('Size', '80px', 'size'), quiet('Class', '1.3fr', (row) => row.class),
-    quiet('Access', '1.5fr', (row) => row.modes), quiet('Volume', '3fr', (row) => row.volume), since('created'),
+    quiet('Access', '1.5fr', (row) => row.modes), quiet('Volume', '3fr', (row) => row.volume),
+    { title: 'Backup', width: '112px', value: (row) => Date.parse(row.backedUp) || 0, cell: (row) => (row.message ? `${age(row.backedUp)}, failing` : muted(age(row.backedUp))) },
+    since('created'),
   ],
 });

@@ -196,7 +196,10 @@ pub(crate) fn claim(claim: &Value) -> Value {
         "" => "Pending",
         phase => phase,
     };
+    let backup = items(claim, "/status/conditions").iter().find(|condition| condition["type"] == "BackedUp");
     let fields = json!({
+        "backedUp": backup.map(|backup| &backup["lastProbeTime"]),
+        "message": backup.filter(|backup| backup["status"] == "False").map(|backup| &backup["message"]),
         "status": status, "size": sizes.into_iter().find(|size| !size.is_empty()), "modes": modes.join(", "),
         "volume": text(claim, "/spec/volumeName"), "class": text(claim, "/spec/storageClassName"),
     });

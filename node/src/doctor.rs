@@ -61,7 +61,18 @@ pub async fn further(ranges: &[Ipv4Net], containerd_address: Option<&Path>, env:
     if let Some(address) = containerd_address {
         findings.push(containerd(address, env, scope).await);
     }
+    findings.push(restic(env).await);
     findings
+}
+
+async fn restic(env: &Env) -> Finding {
+    match quorate_restic::version(&env.clock).await {
+        Ok(version) => Finding::good("restic", format!("version {version}")),
+        Err(quorate_restic::ResticError::Unusable(cause)) => {
+            Finding::warning("restic", cause, format!("to back up or move volumes, {}", quorate_restic::INSTALL_ADVICE))
+        }
+        Err(error) => Finding::warning("restic", error, "install util-linux"),
+    }
 }
 
 async fn cgroups() -> Finding {

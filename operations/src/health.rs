@@ -28,6 +28,7 @@ use tokio::sync::watch;
 
 pub use self::findings::Summary;
 use self::findings::{Expiry, Facts, Report};
+use crate::backup_age::Survey;
 use crate::kubeconfig;
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -35,6 +36,8 @@ const PERIOD: Duration = Duration::from_secs(10);
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// For each node: the time between two looks at their versions, so that the cost does not grow with the cluster.
 const NODE_PERIOD: Duration = Duration::from_millis(100);
+/// Likewise for each claim and its backups.
+const CLAIM_PERIOD: Duration = Duration::from_millis(100);
 const USER: &str = "system:quorate-health";
 
 #[derive(Debug)]
@@ -100,6 +103,8 @@ impl Monitor {
         let events = Recorder::core(self.client.clone(), "quorate-health").spawn("health-events", &scope);
         let (mut recorded, mut other_nodes, mut nodes_due) =
             (Vec::new(), BTreeMap::new(), self.server.env().clock.now());
+        let mut claims = Survey::default();
+        let mut claims_due = nodes_due;
         loop {
             let status = self.server.storage().store().status();
             let clock = &self.server.env().clock;
@@ -108,7 +113,15 @@ impl Monitor {
                 (other_nodes, count) = self.other_nodes().await.unwrap_or((other_nodes, 0));
                 nodes_due = clock.now() + NODE_PERIOD * count;
             }
-            let summary = Facts { other_nodes: other_nodes.clone(), ..self.facts().await }.summary(clock.wall());
+            if clock.now() >= claims_due
+                && status.leader.is_some()
+                && let Some((survey, count)) = Survey::take(&self.client).await
+            {
+                claims = survey;
+                claims_due = clock.now() + CLAIM_PERIOD * count;
+            }
+            let summary = Facts { other_nodes: other_nodes.clone(), claims: claims.clone(), ..self.facts().await }
+                .summary(clock.wall());
             let leads = status.leader == Some(status.member) && self.server.ready();
             let current = summary.findings.iter().filter(|_| leads);
             for finding in current.clone().filter(|own| !recorded.contains(&own.identity())) {

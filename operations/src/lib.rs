@@ -19,11 +19,13 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `virtual_ip`
+//! 1. `backup_age`, `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `virtual_ip`
 //! 2. `volumes`
 //! 3. `health`, `status`, `undo`
 //! 4. `upgrade`
 
+#[doc(hidden)]
+pub mod backup_age;
 pub mod health;
 pub mod kubeconfig;
 pub mod manifests;

@@ -11,6 +11,7 @@ use kube::api::{Api, ListParams};
 use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
 
+use crate::backup_age::Overview;
 use crate::table::table;
 
 const STATUS_PATH: &str = "/quorate/v1/status";
@@ -35,6 +36,8 @@ pub struct Status {
     warnings: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     backups: Vec<Backup>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    volume_backups: Option<Overview>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nearest_expiry: Option<Expiry>,
     /// A store alone has none.
@@ -236,6 +239,9 @@ pub fn render(status: &Status) -> String {
     if !status.backups.is_empty() {
         text = text + &status.backups.iter().map(backup).collect::<String>() + "\n";
     }
+    if let Some(overview) = &status.volume_backups {
+        let _written = writeln!(text, "{overview}\n");
+    }
     if let Some(why) = &status.nodes_unknown {
         let _written = writeln!(text, "nodes: not known: {why}");
         return text;
@@ -433,6 +439,7 @@ mod tests {
             nearest_expiry: None,
             nodes: Some(vec![NodeLine { name: "node-1".to_owned(), zone: "z".to_owned(), ready: true }]),
             nodes_unknown: None,
+            volume_backups: None,
         }
     }
 

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-pub(crate) const REASONS: [&str; 7] = [EXPIRING, DISK, SKEW, VERSIONS, UNFINISHED, SETTINGS, CLUSTER_LOST];
+use crate::backup_age::Survey;
+
+pub(crate) const REASONS: [&str; 8] =
+    [EXPIRING, DISK, SKEW, VERSIONS, UNFINISHED, SETTINGS, CLUSTER_LOST, VOLUME_BACKUP];
 const EXPIRING: &str = "CredentialExpiring";
 const DISK: &str = "LowDiskSpace";
 const SKEW: &str = "ClockSkew";
@@ -13,6 +16,7 @@ const VERSIONS: &str = "VersionsDiffer";
 const UNFINISHED: &str = "UpgradeUnfinished";
 const SETTINGS: &str = "SettingsDiffer";
 const CLUSTER_LOST: &str = "MemberClusterNotReady";
+const VOLUME_BACKUP: &str = "VolumeBackupFailing";
 
 const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
 const MAX_SKEW_MS: i64 = 2000;
@@ -54,6 +58,7 @@ pub(super) struct Facts {
     /// The nodes that run another release than this member, by their version.
     pub(super) other_nodes: BTreeMap<String, Vec<String>>,
     pub(super) is_level_held: bool,
+    pub(super) claims: Survey,
 }
 
 #[derive(Debug)]
@@ -146,6 +151,9 @@ impl Facts {
         if let Some(more) = self.lost_clusters.len().checked_sub(MAX_NAMED).filter(|more| *more > 0) {
             find(CLUSTER_LOST, "", format!("{more} more member clusters are not ready; see `kubectl get clusters`"));
         }
+        if let Some(warning) = self.claims.warning() {
+            find(VOLUME_BACKUP, "", warning);
+        }
         Summary { facts: self, findings }
     }
 
@@ -195,6 +203,9 @@ impl Summary {
         }));
         let nearest = expiries.iter().min_by_key(|own| own.at);
         status["nearestExpiry"] = json!(nearest.map(|own| json!({"what": own.what, "at": own.at.to_string()})));
+        if let Some(overview) = self.facts.claims.overview(now) {
+            status["volumeBackups"] = json!(overview);
+        }
         for member in status["members"].as_array_mut().into_iter().flatten() {
             if let Some(Report { version, disk, skew_ms, .. }) =
                 member["name"].as_str().and_then(|name| reports.get(name))

@@ -5,7 +5,9 @@ use std::fmt::Write;
 
 use anyhow::bail;
 use quorate_env::Env;
+use quorate_operations::backup_age::loss_notes;
 use quorate_operations::status::{Member, Role, Status};
+use quorate_reflector::client::Client;
 
 /// Lines of each kind that are printed; the rest are counted.
 const SHOWN: usize = 10;
@@ -22,17 +24,20 @@ pub(super) async fn answer(
     }
     let (members, nodes) = resolve(status, targets)?;
     let (mut objections, mut notes) = (Vec::from_iter(quorum_objection(status, &members)), Vec::new());
+    let mut backups = Vec::new();
     if !nodes.is_empty() {
+        backups = loss_notes(&Client::new(client.clone(), env.clone()), &nodes).await;
         let loss = quorate_scheduler::run::loss(client, nodes, env).await?;
         objections.extend(loss.objections);
         notes = loss.notes;
     }
     notes.extend(status.members.iter().filter_map(problem));
+    let notes = list("note: ", &notes) + &list("note: ", &backups);
     let what = targets.join(" and ");
     if objections.is_empty() {
-        return Ok(format!("yes: the cluster can lose {what}{}\n", list("note: ", &notes)));
+        return Ok(format!("yes: the cluster can lose {what}{notes}\n"));
     }
-    bail!("no: the cluster cannot lose {what}{}{}", list("", &objections), list("note: ", &notes))
+    bail!("no: the cluster cannot lose {what}{}{notes}", list("", &objections))
 }
 
 fn problem(member: &Member) -> Option<String> {
