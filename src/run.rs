@@ -13,3 +13,4 @@ mod leader_parts;
 pub(crate) mod manifests;
 pub(crate) mod node_agent;
 mod rehearsal;
+mod volume_backups;

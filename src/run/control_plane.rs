@@ -31,6 +31,7 @@ use crate::process::{open_files, shutdown, version};
 use crate::run::backups;
 use crate::run::etcd_api::EtcdApi;
 use crate::run::leader_parts::{self, LeaderParts};
+use crate::run::volume_backups::VolumeBackups;
 use crate::run::{health, hub_role, rehearsal};
 
 /// The tenth address of the service network is DNS's, by custom.
@@ -222,14 +223,14 @@ impl ControlPlane {
         }
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
-        backups::start(backups, &server, &api);
+        let volume_backups = VolumeBackups::new(backups::start(backups, &server, &api), &membership.data_dir);
         start_monitoring(flags, &server, &pki, &membership.data_dir, &api)?;
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
         serve(&server, &pki, &cluster, &server.settings().served_names, listeners, &serving)?;
         virtual_ip.map_or(Ok(()), |own| own.follow(&store, env, &api))?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
-        let leader = leader_parts::start(flags, &server, &store, &pki, metrics, env)?;
+        let leader = leader_parts::start(flags, &server, &store, &pki, metrics, volume_backups)?;
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
         let unready_for = flags.shutdown_delay_duration;
         Ok(Self {

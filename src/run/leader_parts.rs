@@ -24,6 +24,7 @@ use crate::run::control_plane;
 use crate::run::hub_checks;
 use crate::run::hub_metrics::HubMetrics;
 use crate::run::hub_routes::HubRoutes;
+use crate::run::volume_backups::VolumeBackups;
 
 const SCHEDULER_USER: &str = "system:kube-scheduler";
 const CONTROLLERS_USER: &str = "system:kube-controller-manager";
@@ -73,6 +74,7 @@ struct Parts {
     /// Present on a hub.
     hub: Option<HubRoutes>,
     hub_metrics: HubMetrics,
+    volume_backups: Option<VolumeBackups>,
     is_rehearsal: bool,
     without_local_storage: bool,
     load_balancer_nodes: bool,
@@ -88,8 +90,9 @@ pub(crate) fn start(
     store: &Store,
     pki: &Arc<Pki>,
     metrics: &prometheus::Registry,
-    env: &Env,
+    volume_backups: VolumeBackups,
 ) -> anyhow::Result<LeaderParts> {
+    let env = server.env();
     let with = |part| !is_without(&flags.without, part);
     let parts = Parts {
         server: server.clone(),
@@ -106,6 +109,7 @@ pub(crate) fn start(
         is_rehearsal: flags.backup.rehearsal.is_some(),
         cluster_ca_pem: pki.cluster().pem().to_owned(),
         hub: flags.hub.then(|| HubRoutes::mount(server, pki)).transpose()?,
+        volume_backups: (!flags.hub).then(|| volume_backups.mount(server, pki)).transpose()?,
         without_local_storage: !with(Part::LocalStorage),
         load_balancer_nodes: flags.load_balancer == LoadBalancer::Nodes,
         zone_failover: flags.zone_failover,
@@ -255,6 +259,9 @@ impl Parts {
             let part = scope.child("controllers");
             quorate_apiserver::signers::start(&self.server, fence, &part);
             legacy::cleaner::start(&self.server, fence, &part);
+            if let Some(backups) = &self.volume_backups {
+                backups.lead(&self.server, fence, &part);
+            }
             scope.spawn_lasting("controllers", quorate_controllers::run_controllers(settings, self.env.clone(), part));
         }
         // A rehearsal has production's credentials for the member clusters.
