@@ -35,6 +35,9 @@ pub struct AgentConfig {
     pub image_verification: VerificationPolicy,
     /// Called once the container runtime answers, which needs no API server.
     pub on_runtime_started: Option<fn()>,
+    /// Notified when the API refuses the Node for its pod range.
+    #[doc(hidden)]
+    pub range_refused: std::sync::Arc<tokio::sync::Notify>,
     /// When the node's client certificate expires. Its Lease shows this, so that no earlier one is renewed after its expiry.
     pub certificate_expiry: Option<tokio::sync::watch::Receiver<jiff::Timestamp>>,
     /// The agent runs inside the cluster's only member, and yields its name to no other agent.
@@ -62,6 +65,7 @@ impl AgentConfig {
             simulated_machine: None,
             image_verification: VerificationPolicy::default(),
             on_runtime_started: None,
+            range_refused: std::sync::Arc::default(),
             certificate_expiry: None,
             owns_name: false,
             encrypt_pod_traffic: false,

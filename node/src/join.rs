@@ -22,6 +22,7 @@ use self::membership::{FILE, Record, Standing};
 mod addresses;
 mod ask;
 mod membership;
+mod pod_range;
 mod renewal;
 
 /// All attempts together of a node that has nothing; the cluster may still be starting.

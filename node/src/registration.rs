@@ -102,6 +102,7 @@ pub struct Registration {
     /// Why the node is not ready for good.
     never_ready: Option<&'static str>,
     claim: Option<Arc<Claim>>,
+    range_refused: Arc<tokio::sync::Notify>,
     is_shutting_down: Option<tokio::sync::watch::Receiver<bool>>,
 }
 
@@ -152,6 +153,7 @@ impl Registration {
             is_in_large_cluster: AtomicBool::new(false),
             never_ready: None,
             claim: None,
+            range_refused: Arc::default(),
             is_shutting_down: None,
         }
     }
@@ -177,6 +179,10 @@ impl Registration {
 
     pub(crate) fn with_pressure(self, pressure: tokio::sync::watch::Receiver<Pressure>) -> Self {
         Self { evicting: Some(pressure), ..self }
+    }
+
+    pub(crate) fn with_range_refused(self, range_refused: Arc<tokio::sync::Notify>) -> Self {
+        Self { range_refused, ..self }
     }
 
     pub(crate) fn with_claim(self, claim: Arc<Claim>) -> Self {
@@ -240,6 +246,10 @@ impl Registration {
         match api.create(&PostParams::default(), &wanted).await {
             Err(kube::Error::Api(status)) if status.is_already_exists() => {
                 let known = api.get(&self.config.name).await?;
+                let range = |node: &Node| node.spec.as_ref()?.pod_cidr.clone();
+                if range(&known).zip(range(&wanted)).is_some_and(|(stored, own)| stored != own) {
+                    self.range_refused.notify_one();
+                }
                 let mut labels = serde_json::json!(wanted.metadata.labels);
                 for key in dropped_labels(&known, &wanted) {
                     labels[key] = serde_json::Value::Null;
@@ -254,6 +264,11 @@ impl Registration {
                 }
                 self.log_missing_taints(&known);
                 api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await
+            }
+            // Members of all releases use these words for a range that is not the node's own.
+            Err(kube::Error::Api(status)) if status.code == 403 && status.message.contains("pod CIDR") => {
+                self.range_refused.notify_one();
+                Err(kube::Error::Api(status))
             }
             other => other,
         }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use futures::FutureExt;
 use quorate_env::{Env, Scope};
 use quorate_node::balancer;
 use quorate_node::join::{self, Joining};
@@ -100,5 +101,7 @@ async fn start(
     config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
     let keeps_pods = node_agent::keeps_pods(&flags.agent);
     upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);
+    let has_new_range = membership.replace_refused_range(config.range_refused.clone(), env);
+    way.spawn_until_cancelled("pod-range", has_new_range.map(|()| shutdown::restart()));
     Ok(node_agent::start(config, client, env, agent))
 }

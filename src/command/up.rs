@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::FutureExt;
 use quorate_apiserver::Identity;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_env::{Env, Scope};
@@ -214,6 +215,8 @@ async fn live(
             scope,
         );
     }
+    let has_new_range = membership.replace_refused_range(config.range_refused.clone(), env);
+    scope.spawn_until_cancelled("pod-range", has_new_range.map(|()| shutdown::restart()));
     Err(node_agent::start(config, client, env, scope).await)
 }
 

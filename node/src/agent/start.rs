@@ -91,6 +91,7 @@ pub(super) async fn start(
             .with_pressure(shared.pressure.subscribe())
             .watching(own_node.clone())
             .with_shutdown(held.is_shutting_down.subscribe())
+            .with_range_refused(settings.range_refused.clone())
             .with_claim(claim.clone());
 
     let local = if host.is_some() { Some(LocalPods::load(&settings, &mut objects, &events, &env).await) } else { None };

@@ -73,7 +73,7 @@ async fn is_outdated(membership: &Membership, env: &Env) -> Result<bool, Box<dyn
     Ok(answer["roots"].as_str().is_some_and(|theirs| theirs != own))
 }
 
-async fn renew(membership: &Membership, env: &Env) -> Result<(), JoinError> {
+pub(super) async fn renew(membership: &Membership, env: &Env) -> Result<(), JoinError> {
     let record = membership.record();
     let renewed = ask::certify(membership.joining(), Credential::Kept(&record), RENEW_LIMIT, env).await?;
     membership.replace(renewed).await
