@@ -26,7 +26,7 @@
 //! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `csi`
 //! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`, `reverse_tunnel`
-//! 5. `containerd`, `footprint`, `doctor`
+//! 5. `containerd`, `footprint`, `doctor`, `volume_backup`
 //! 6. `agent_config`
 //! 7. `claim`, `fencing`
 //! 8. `pod`, `registration`
@@ -79,6 +79,7 @@ mod stats;
 mod thresholds;
 mod trust;
 mod uplink;
+mod volume_backup;
 pub mod volumes;
 
 pub use agent::run_agent;

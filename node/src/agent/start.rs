@@ -61,6 +61,7 @@ pub(super) async fn start(
     let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
     let own_node = crate::own_node::follow(&config.name, &client, &scopes.node);
     let persistent = Persistent::start(&config, &objects, own_node.clone(), &events, &env, &scopes.node).await;
+    crate::volume_backup::start(&persistent, &own_node, &client, &env, &scopes.node);
     let (csi, devices) = (persistent.drivers(), restore_devices(&config, &client, &events, &env).await);
     let volumes = Volumes::new(config.pods_dir(), objects.clone(), env.clone(), node.clone());
     let host = host_parts(&config, volumes.with_persistent(persistent), &env).await?;
