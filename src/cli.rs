@@ -32,7 +32,7 @@ pub(crate) enum Command {
     /// Save, list, inspect and restore snapshots and backups of the store.
     #[command(subcommand)]
     Snapshot(flags::backup::Snapshot),
-    /// List an object's versions, with time, field manager and what changed.
+    /// List an object's versions, or what was created, changed and deleted in a namespace.
     History(command::history::History),
     /// Bring a namespace or one object back into the running cluster, as it was at an earlier time.
     Restore(command::restore::Restore),

@@ -1,9 +1,17 @@
-//! Brings objects back into a running cluster, as a client of its API: `past` asks a member how they were, `plan` decides what
-//! to do about each, and `apply` does it. `diff` compares two versions.
+//! Brings objects back into a running cluster, as a client of its API.
+//!
+//! `facts` reads how the objects were (`past`), what became of them (`timeline`) and how they are. From that alone `plan`
+//! decides what to do about each, and `apply` does it. `changes` and `diff` describe the history to users.
+//! docs/decisions/0087-undo-plans-its-consequences.md has the reasons.
 
 pub mod apply;
+mod body;
+pub mod changes;
 pub mod diff;
+pub mod facts;
 pub mod kinds;
-pub mod live;
+mod mounts;
+mod object;
 pub mod past;
 pub mod plan;
+mod timeline;

@@ -1,4 +1,4 @@
-//! `quorate history`: the versions of one object, from a member's backups.
+//! `quorate history`: the versions of one object or the changes in a namespace, from a member's backups.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use quorate_env::Env;
+use quorate_operations::undo::changes::Changes;
 use quorate_operations::undo::diff;
 use quorate_operations::undo::kinds::Kinds;
-use quorate_operations::undo::past::{self, Item, Past};
+use quorate_operations::undo::past::{History as _, Item, Past, Subject, When};
 use quorate_reflector::client::Client;
 use quorate_terminal::escape;
 use serde_json::Value;
@@ -18,11 +19,11 @@ use crate::{command, flags};
 
 #[derive(Debug, Args)]
 pub(crate) struct History {
-    /// The object, such as deployment/web; it need not exist any more.
+    /// The object, such as deployment/web; it need not exist any more [default: all that changed in the namespace].
     #[arg(value_name = "KIND/NAME")]
-    object: String,
-    /// The object's namespace [default: that of the kubeconfig's context].
-    #[arg(long, short)]
+    object: Option<String>,
+    /// The namespace [default for one object: that of the kubeconfig's context].
+    #[arg(long, short, required_unless_present = "object")]
     namespace: Option<String>,
     /// How far to look back; the member replays that much of its log.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = flags::duration)]
@@ -34,17 +35,21 @@ pub(crate) struct History {
 pub(crate) fn run(flags: &History) -> anyhow::Result<()> {
     let env = Env::real();
     let since = env.clock.wall().saturating_sub(flags.since)?.max(Timestamp::UNIX_EPOCH);
-    let past = command::block_on(async {
+    let text = command::block_on(async {
         let (kube, _ca_hash) = command::token::connect(&flags.client).await?;
         let namespace = flags.namespace.clone().unwrap_or_else(|| kube.default_namespace().to_owned());
         let client = Client::new(kube, env).repeating();
-        let request = past::about(Some(&flags.object), &namespace, &Kinds::discover(&client).await?)?;
-        past::ask(&client, request, "since", since).await
+        let subject = Subject::parse(flags.object.as_deref(), &namespace, &Kinds::discover(&client).await?)?;
+        let past = client.ask(&subject, When::Since(since)).await?;
+
+        anyhow::Ok(match (&flags.object, &flags.client.output) {
+            (Some(_), Output::Json) => serde_json::to_string_pretty(&past)? + "\n",
+            (Some(object), Output::Text) => render(object, &past)?,
+            (None, Output::Json) => serde_json::to_string_pretty(&Changes::of(past)?)? + "\n",
+            (None, Output::Text) => Changes::of(past)?.render(&namespace),
+        })
     })?;
-    Ok(command::print(&match flags.client.output {
-        Output::Json => serde_json::to_string_pretty(&past)? + "\n",
-        Output::Text => render(&flags.object, &past)?,
-    })?)
+    Ok(command::print(&text)?)
 }
 
 fn is_creation(item: &Item) -> bool {
@@ -71,7 +76,7 @@ fn render(name: &str, past: &Past) -> anyhow::Result<String> {
             (Value::Null, _) => "created",
             _ => "changed",
         };
-        let time = item.time.as_deref().unwrap_or("earlier");
+        let time = item.time.as_deref().unwrap_or(if at == 0 { "earlier" } else { "in a gap of the backups" });
         writeln!(text, "\n{time}   revision {}   {what}{}", item.revision, manager.unwrap_or_default())?;
         for line in if what == "changed" { diff::lines(old, &item.object) } else { Vec::new() } {
             writeln!(text, "  {line}")?;

@@ -1,7 +1,5 @@
 //! `quorate restore`: a namespace or one object, back as it was, in the running cluster.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
@@ -10,8 +8,8 @@ use clap::Args;
 use jiff::Timestamp;
 use quorate_env::Env;
 use quorate_operations::undo::kinds::Kinds;
-use quorate_operations::undo::plan::{self, Action, Plan};
-use quorate_operations::undo::{apply, live, past};
+use quorate_operations::undo::past::Subject;
+use quorate_operations::undo::{apply, facts, plan};
 use quorate_reflector::client::Client;
 use quorate_terminal::escape;
 
@@ -29,6 +27,18 @@ pub(crate) struct Restore {
     /// The moment to go back to: 2026-01-02T15:04:05Z, or a duration before now such as 10m.
     #[arg(long, value_name = "TIME")]
     to_time: String,
+    /// Create what was deleted, and change nothing that exists.
+    #[arg(long)]
+    only_deleted: bool,
+    /// Restore claims and their workloads even if their data cannot come back.
+    #[arg(long)]
+    allow_empty_volumes: bool,
+    /// Bring volumes from the trash into a namespace that was created again under the same name.
+    #[arg(long)]
+    allow_newer_namespace: bool,
+    /// Create custom resources without their status; their operators may repeat work.
+    #[arg(long)]
+    without_status: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -57,42 +67,34 @@ pub(crate) fn run(flags: &Restore) -> anyhow::Result<()> {
         let namespace = flags.namespace.clone().unwrap_or_else(|| kube.default_namespace().to_owned());
         let client = Client::new(kube, env).repeating();
         let kinds = Kinds::discover(&client).await?;
-        let past = past::ask(&client, past::about(flags.object.as_deref(), &namespace, &kinds)?, "at", time).await?;
-        let what = flags.object.clone().unwrap_or_else(|| format!("namespace {namespace}"));
-        let rights = if past.complete { "" } else { ", or you may read none of it" };
-        ensure!(!past.items.is_empty(), "{what} did not exist at {time}{rights}; `quorate history` shows when it did");
-        let (wanted, live) = live::read(&client, &kinds, past.items).await?;
-        let plan = plan::plan(&wanted, &live)?;
-        let hint = if past.complete { "" } else { "kinds that you may not list are left out\n" };
-        command::print(&format!("{what} as of {time}\n{hint}\n{}", render(&plan)?))?;
-        if flags.dry_run || !plan.has_changes() {
-            return Ok(command::print("nothing was changed\n")?);
-        }
-        if !flags.yes {
-            confirm()?;
-        }
-        report(&apply::run(&client, plan).await)
-    })
-}
 
-fn render(plan: &Plan) -> anyhow::Result<String> {
-    let (mut text, mut notes, mut left) = (String::new(), String::new(), BTreeMap::<_, BTreeMap<_, usize>>::new());
-    for step in &plan.steps {
-        match &step.action {
-            Action::Create => writeln!(text, "create {}", step.wanted)?,
-            Action::Update(lines) => writeln!(text, "update {}\n    {}", step.wanted, lines.join("\n    "))?,
-            Action::Keep => *left.entry("they exist").or_default().entry(&step.wanted.resource.kind).or_default() += 1,
-            Action::Skip(why) => *left.entry(*why).or_default().entry(&step.wanted.resource.kind).or_default() += 1,
+        let subject = Subject::parse(flags.object.as_deref(), &namespace, &kinds)?;
+        let options = plan::Options {
+            only_deleted: flags.only_deleted,
+            allow_empty_volumes: flags.allow_empty_volumes,
+            allow_newer_namespace: flags.allow_newer_namespace,
+            without_status: flags.without_status,
+        };
+        let facts = facts::read(&client, &client, &kinds, &subject, time).await?;
+        let plan = plan::plan(&facts, options, client.env().clock.wall())?;
+        let what = flags.object.clone().unwrap_or_else(|| format!("namespace {namespace}"));
+        command::print(&format!("{what} as of {time}\n\n{plan}"))?;
+
+        let held = plan.held();
+        if flags.dry_run || !plan.has_changes() {
+            command::print("nothing was changed\n")?;
+        } else {
+            if !flags.yes {
+                confirm()?;
+            }
+            report(&apply::run(&client, plan).await)?;
         }
-        for note in &step.notes {
-            writeln!(notes, "{}: {}", step.wanted, escape::line(note))?;
-        }
-    }
-    for (why, kinds) in left {
-        let kinds: Vec<String> = kinds.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-        writeln!(text, "left out, since {why}: {}", kinds.join(", "))?;
-    }
-    Ok(format!("{text}\n{notes}Backups hold objects, never the data in volumes. Newer objects are not deleted.\n"))
+        ensure!(
+            held == 0 || flags.dry_run,
+            "objects held back: {held}; the plan says why. To go on, use --to-time {time}"
+        );
+        Ok(())
+    })
 }
 
 pub(super) fn confirm() -> anyhow::Result<()> {

@@ -1,14 +1,19 @@
-//! Carries out a plan. A step that fails does not stop the others, and a second run does what is left.
+//! Carries out a plan. A step that fails stops only those that need it, and a second run does what is left.
 
-use std::collections::BTreeMap;
+mod volume;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use quorate_reflector::client::{Client, Error, Request, items, text};
+use quorate_apiserver::backup::history::RESTORE_STATUS;
+use quorate_reflector::client::{Client, Error, Request, items};
 use serde_json::{Value, json};
 
-use super::live::{PARALLEL, VOLUMES};
-use super::plan::{self, Action, Plan, Step, owners};
+use super::body;
+use super::facts::PARALLEL;
+use super::object::{owners, uid};
+use super::plan::{Action, Plan, Step};
 
 const MANAGER: &str = "quorate-restore";
 /// Of an update that meets a controller's.
@@ -21,14 +26,17 @@ pub struct Outcome {
     pub failures: Vec<String>,
 }
 
-pub fn run(client: &Client, Plan { steps, mut uids }: Plan) -> BoxFuture<'_, Outcome> {
+pub fn run(client: &Client, Plan { steps, mut uids, .. }: Plan) -> BoxFuture<'_, Outcome> {
     Box::pin(async move {
-        let (mut outcome, mut written) = (Outcome::default(), Vec::new());
+        let mut outcome = Outcome::default();
+        let mut written = Vec::new();
+        let mut failed = BTreeSet::new();
         let failure = |step: &Step, error: &Error| format!("{}: {}", step.wanted, describe(error));
+
         for stage in steps.chunk_by(|one, other| one.stage == other.stage) {
-            let writes = stage.iter().map(|step| async move { (step, write(client, step).await) });
-            for (step, result) in stream::iter(writes.collect::<Vec<_>>()).buffered(PARALLEL).collect::<Vec<_>>().await
-            {
+            let writes: Vec<_> = stage.iter().map(|step| write(client, step, &failed)).collect();
+            let results: Vec<_> = stream::iter(writes).buffered(PARALLEL).collect().await;
+            for (step, result) in stage.iter().zip(results) {
                 match result {
                     Ok(None) => {}
                     Ok(Some(object)) => {
@@ -36,28 +44,37 @@ pub fn run(client: &Client, Plan { steps, mut uids }: Plan) -> BoxFuture<'_, Out
                             && step.wanted.kind() == ("", "Service")
                             && has_moved(step, &object)
                         {
-                            outcome.notes.push(format!(
-                                "{}: its address or a node port was taken, so it has new ones",
-                                step.wanted
-                            ));
+                            let note =
+                                format!("{}: its address or a node port was taken, so it has new ones", step.wanted);
+                            outcome.notes.push(note);
                         }
-                        outcome.restored += usize::from(step.action != Action::Keep);
-                        uids.insert(step.wanted.uid().to_owned(), text(&object, "/metadata/uid").to_owned());
+                        outcome.restored += usize::from(step.writes());
+                        uids.insert(step.wanted.uid().to_owned(), uid(&object).to_owned());
                         written.push((step, object));
                     }
-                    Err(error) => outcome.failures.push(failure(step, &error)),
+                    Err(error) => {
+                        outcome.failures.push(failure(step, &error));
+                        failed.insert(step.wanted.to_string());
+                        // A namespace of that name may exist by now, and be another tenant's.
+                        if step.action == Action::Create && step.wanted.kind() == ("", "Namespace") {
+                            return outcome;
+                        }
+                    }
                 }
             }
         }
-        let uids = &uids;
-        let links = written.iter().map(|(step, object)| async move {
-            link(client, step, object, uids).await.err().map(|error| failure(step, &error))
-        });
-        outcome.failures.extend(
-            stream::iter(links.collect::<Vec<_>>()).buffered(PARALLEL).collect::<Vec<_>>().await.into_iter().flatten(),
-        );
+
+        let links: Vec<_> = written.iter().map(|(step, object)| link(client, step, object, &uids)).collect();
+        let results: Vec<_> = stream::iter(links).buffered(PARALLEL).collect().await;
+        for ((step, _), result) in written.iter().zip(results) {
+            outcome.failures.extend(result.err().map(|error| failure(step, &error)));
+        }
         outcome
     })
+}
+
+fn conflict(message: impl Into<String>) -> Error {
+    Error::status(409, message)
 }
 
 fn describe(error: &Error) -> String {
@@ -77,40 +94,65 @@ async fn send(client: &Client, request: Request) -> Result<Value, Error> {
 }
 
 /// Returns the object as it is now.
-async fn write(client: &Client, step: &Step) -> Result<Option<Value>, Error> {
+async fn write(client: &Client, step: &Step, failed: &BTreeSet<String>) -> Result<Option<Value>, Error> {
+    if let Some(needed) = step.needs.intersection(failed).next().filter(|_| step.writes()) {
+        return Err(conflict(format!("not written, since it needs {needed}")));
+    }
+
+    let object = match step.action {
+        Action::Skip(_) | Action::Hold => return Ok(None),
+        Action::Keep => step.body.clone(),
+        Action::Update(_) => update(client, step).await?,
+        Action::Create => create(client, step).await?,
+    };
+    if let Some(source) = &step.volume {
+        volume::bind(client, source, &object).await?;
+    }
+    Ok(Some(object))
+}
+
+async fn create(client: &Client, step: &Step) -> Result<Value, Error> {
     let wanted = &step.wanted;
     let collection = wanted.resource.collection(wanted.namespace());
-    match step.action {
-        Action::Skip(_) => return Ok(None),
-        Action::Keep => return Ok(Some(step.body.clone())),
-        Action::Update(_) => return update(client, step).await.map(Some),
-        Action::Create => {}
-    }
-    if let Some(volume) = &step.reserves {
-        // Without a uid the volume is free for a claim of this name, and for no other.
-        let claim =
-            json!({"namespace": wanted.namespace(), "name": wanted.name(), "uid": null, "resourceVersion": null});
-        let patch = json!({"metadata": {"resourceVersion": volume["metadata"]["resourceVersion"]}, "spec": {"claimRef": claim}});
-        send(client, Request::merge_patch(&VOLUMES.path("", text(volume, "/metadata/name")), &patch)).await?;
-    }
-    match send(client, Request::post(&collection, &step.body)).await {
-        // A controller was faster, as with a namespace's default account.
-        Err(error) if error.code() == Some(409) => update(client, step).await,
+    let has_status = wanted.is_custom() && !step.body["status"].is_null();
+    let request = Request::post(&collection, &step.body);
+
+    match send(client, if has_status { request.query(RESTORE_STATUS, "true") } else { request }).await {
+        Err(error) if error.is_conflict() && step.may_overwrite => update(client, step).await,
         Err(error) if wanted.kind() == ("", "Service") && error.message().contains("already allocated") => {
-            send(client, Request::post(&collection, &plan::unallocated(&step.body))).await
+            send(client, Request::post(&collection, &body::unallocated(&step.body))).await
+        }
+        Err(error) if has_status && error.is_refused() && error.message().contains("status") => {
+            Err(conflict(format!("{}; --without-status creates it without its status", error.message())))
+        }
+        // A member of 0.2.0 does not know the option.
+        Ok(created) if has_status && created["status"] != step.body["status"] => {
+            let patch = json!({"status": step.body["status"]});
+            match send(client, Request::merge_patch(&format!("{}/status", wanted.path()), &patch)).await {
+                Err(error) if error.is_not_found() => Ok(created),
+                Err(error) => Err(conflict(format!("created, but without its status: {error}"))),
+                patched => patched,
+            }
         }
         created => created,
     }
-    .map(Some)
 }
 
 async fn update(client: &Client, step: &Step) -> Result<Value, Error> {
     let path = step.wanted.path();
+    let decides_on_claims = step.wanted.is_stateful_set() || step.wanted.is_custom();
+
     let mut attempts = 1;
     loop {
         let found = client.attempt(&Request::get(&path)).await?;
-        match send(client, Request::put(&path, &plan::as_update(&step.wanted, &found))).await {
-            Err(error) if error.code() == Some(409) && attempts < ATTEMPTS => attempts += 1,
+        let is_as_planned =
+            ["uid", "generation"].iter().all(|key| found["metadata"][key] == step.body["metadata"][key]);
+        if decides_on_claims && !is_as_planned {
+            return Err(conflict("it has changed since the plan was made"));
+        }
+
+        match send(client, Request::put(&path, &body::as_update(&step.wanted, &found, &step.kept))).await {
+            Err(error) if error.is_conflict() && attempts < ATTEMPTS => attempts += 1,
             outcome => return outcome,
         }
     }
@@ -121,7 +163,7 @@ async fn update(client: &Client, step: &Step) -> Result<Value, Error> {
 async fn link(client: &Client, step: &Step, object: &Value, uids: &BTreeMap<String, String>) -> Result<(), Error> {
     let managers = items(&step.wanted.object, "/metadata/managedFields");
     let has_applier = step.action != Action::Keep && managers.iter().any(|entry| entry["operation"] == "Apply");
-    let (former, path) = (plan::relinked(&step.wanted.object, uids), step.wanted.path());
+    let (former, path) = (body::relinked(&step.wanted.object, uids), step.wanted.path());
     let (mut object, mut attempts) = (object.clone(), 1);
     loop {
         let is_replaced =

@@ -8,7 +8,14 @@ use serde_json::Value;
 
 /// A longer value is cut.
 const VALUE_CHARS: usize = 120;
-const NOISE: [&str; 3] = ["metadata.managedFields", "metadata.resourceVersion", "metadata.generation"];
+const NOISE: [&str; 6] = [
+    "metadata.managedFields",
+    "metadata.resourceVersion",
+    "metadata.generation",
+    r#"metadata.annotations["volumes.quorate.io/backups"]"#,
+    r#"metadata.annotations["volumes.quorate.io/backup-request"]"#,
+    r#"metadata.annotations["volumes.quorate.io/backups-due"]"#,
+];
 /// Where a Secret has its values; kubectl's annotation repeats them.
 const SECRET: [&str; 2] = ["data", "metadata.annotations"];
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use quorate_apiserver::backup::history::PATH;
-use quorate_reflector::client::{Client, Request};
+use quorate_reflector::client::{Client, Request, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -22,48 +22,106 @@ pub struct Past {
     /// The caller may read every kind.
     pub complete: bool,
     pub items: Vec<Item>,
-    #[serde(skip_serializing)]
-    error: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Item {
+    #[serde(default)]
+    pub group: String,
     pub resource: String,
+    /// Members of 0.2.0 leave it out.
+    #[serde(default)]
+    pub name: String,
     pub revision: u64,
-    /// None for a version that is older than the log that was read.
+    /// None for a version that is older than the log that was read, or was written in a gap of it.
     pub time: Option<String>,
     /// Null for a deletion.
     pub object: Value,
 }
 
-/// A request about `KIND/NAME`, or else about the whole namespace.
-pub fn about(object: Option<&str>, namespace: &str, kinds: &Kinds) -> anyhow::Result<Request> {
-    let request = Request::get(PATH).timeout(ANSWER_LIMIT);
-    let Some(object) = object else { return Ok(request.query("namespace", namespace)) };
-    let parts = object.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'));
-    let (kind, name) = parts.with_context(|| format!("{object:?}: expected KIND/NAME, such as deployment/web"))?;
-    let kind = kinds.named(kind)?;
-    let request = request.query("group", kind.resource.group()).query("resource", &kind.resource.plural);
-    Ok(request.query("namespace", if kind.is_namespaced { namespace } else { "" }).query("name", name))
+/// One object or, without a name, a namespace and all that is in it.
+#[derive(Clone, Debug, Default)]
+pub struct Subject {
+    pub group: String,
+    pub resource: String,
+    pub namespace: String,
+    pub name: String,
+    /// With a namespace: the PersistentVolumes too.
+    pub with_volumes: bool,
 }
 
-/// `when` is `at` or `since`.
-pub fn ask<'a>(
-    client: &'a Client,
-    request: Request,
-    when: &'a str,
-    time: Timestamp,
-) -> BoxFuture<'a, anyhow::Result<Past>> {
-    Box::pin(async move {
-        let answer =
-            client.attempt(&request.query(when, &time.to_string())).await.map_err(|error| match error.code() {
+impl Subject {
+    pub fn namespace(name: &str) -> Self {
+        Self { namespace: name.to_owned(), ..Self::default() }
+    }
+
+    pub(crate) fn object(resource: &Resource, namespace: &str, name: &str) -> Self {
+        Self {
+            group: resource.group().to_owned(),
+            resource: resource.plural.to_string(),
+            name: name.to_owned(),
+            ..Self::namespace(namespace)
+        }
+    }
+
+    /// `KIND/NAME`, or else the whole namespace.
+    pub fn parse(object: Option<&str>, namespace: &str, kinds: &Kinds) -> anyhow::Result<Self> {
+        let Some(object) = object else {
+            ensure!(!namespace.is_empty() && !namespace.contains(['/', '*']), "invalid namespace {namespace:?}");
+            return Ok(Self::namespace(namespace));
+        };
+
+        let parts = object.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'));
+        let (kind, name) = parts.with_context(|| format!("{object:?}: expected KIND/NAME, such as deployment/web"))?;
+        let kind = kinds.named(kind)?;
+        Ok(Self::object(&kind.resource, if kind.is_namespaced { namespace } else { "" }, name))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum When {
+    At(Timestamp),
+    /// The state at that time, and the later versions.
+    Since(Timestamp),
+}
+
+/// A member's backups, or the log of a simulation.
+pub trait History: Sync {
+    fn ask<'a>(&'a self, subject: &'a Subject, when: When) -> BoxFuture<'a, anyhow::Result<Past>>;
+}
+
+impl History for Client {
+    fn ask<'a>(&'a self, subject: &'a Subject, when: When) -> BoxFuture<'a, anyhow::Result<Past>> {
+        let request = Request::get(PATH)
+            .timeout(ANSWER_LIMIT)
+            .query("group", &subject.group)
+            .query("resource", &subject.resource)
+            .query("namespace", &subject.namespace)
+            .query("name", &subject.name)
+            .query("volumes", &subject.with_volumes.to_string());
+        let request = match when {
+            When::At(time) => request.query("at", &time.to_string()),
+            When::Since(time) => request.query("since", &time.to_string()),
+        };
+
+        Box::pin(async move {
+            let answer = self.attempt(&request).await.map_err(|error| match error.code() {
                 Some(404) => anyhow!("this server keeps no history; upgrade its members"),
+                Some(400) if subject.name.is_empty() && matches!(when, When::Since(_)) => {
+                    anyhow!("this server cannot list the changes of a namespace; upgrade its members")
+                }
                 Some(_) => anyhow!(error.message().to_owned()),
                 None => error.into(),
             })?;
-        match serde_json::from_value(answer)? {
-            Past { error: Some(error), .. } => bail!(error),
-            past => Ok(past),
-        }
-    })
+            if let Some(error) = answer["error"].as_str() {
+                bail!("{error}");
+            }
+
+            let mut past: Past = serde_json::from_value(answer)?;
+            for item in past.items.iter_mut().filter(|item| item.name.is_empty()) {
+                item.object["metadata"]["name"].as_str().unwrap_or(&subject.name).clone_into(&mut item.name);
+            }
+            Ok(past)
+        })
+    }
 }

@@ -87,6 +87,8 @@ async fn default_backups_are_verified_and_outlive_the_key_that_they_began_with()
     write_keys(&format!("{KEY}\n{first}"));
     until("the backups follow the key", async || !key_files().contains(&before[0])).await;
     client.create(SECRETS, &json!({"metadata": {"name": "new"}})).await.unwrap();
+    let late = past_moment().await;
+    client.create(SECRETS, &json!({"metadata": {"name": "newest"}})).await.unwrap();
     until("a trial restore", async || place.backup(&client).await["verifiedAt"].is_string()).await;
     assert!(said(place.run("status")).contains("data/backups: restorable to 20"));
     let listed: Value = serde_json::from_str(&said(place.run("snapshot list data -o json"))).unwrap();
@@ -105,6 +107,11 @@ async fn default_backups_are_verified_and_outlive_the_key_that_they_began_with()
     let (_running, client) = place.up("--runtime none --without scheduler,controllers").await;
     let secrets = get(&client, SECRETS).await;
     assert_eq!(items(&secrets, "/items").iter().map(|secret| &secret["metadata"]["name"]).collect::<Vec<_>>(), ["old"]);
+
+    let history = said(place.run("history -n default"));
+    assert!(history.lines().any(|line| line.split_whitespace().eq(["unknown", "deleted", "secret/new"])), "{history}");
+    said(place.run(&format!("restore secret/new --to-time {late} --yes")));
+    assert!(get(&client, &format!("{SECRETS}/new")).await.is_object(), "undo reaches back across the restore");
 }
 
 async fn fill_shop(client: &Client) {
