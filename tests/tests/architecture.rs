@@ -79,6 +79,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         (
             "quorate-control-plane-sim",
             BTreeSet::from([
+                "quorate-reflector",
                 "quorate-api",
                 "quorate-env",
                 "quorate-raft-store",

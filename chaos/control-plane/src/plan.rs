@@ -16,6 +16,8 @@ const FEDERATED_EVERY: u64 = 5;
 const RECLAIMS_EVERY: u64 = 3;
 /// One seed in this many has device claims.
 const DEVICES_EVERY: u64 = 4;
+/// One seed in this many has undos.
+const UNDO_EVERY: u64 = 3;
 const FAULTS_MIN: u64 = 4;
 const FAULTS_MAX: u64 = 9;
 /// A fault lasts at least for one of these, and up to the spread longer.
@@ -105,6 +107,8 @@ pub enum Workload {
     Reclaims,
     /// Two schedulers allocate the devices of one pool.
     Devices,
+    /// Undos of a namespace whose StatefulSet has grown, and deletes the claims that it scales away.
+    Undo,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -271,6 +275,7 @@ impl Plan {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
             workloads.extend(seed.is_multiple_of(RECLAIMS_EVERY).then_some(Workload::Reclaims));
             workloads.extend((seed % DEVICES_EVERY == 1).then_some(Workload::Devices));
+            workloads.extend((seed % UNDO_EVERY == 1).then_some(Workload::Undo));
         }
         let mut drawn = Vec::from(FaultKind::ALL);
         drawn.retain(|kind| *kind != FaultKind::IsolateCluster);

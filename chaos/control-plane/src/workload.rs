@@ -7,6 +7,7 @@ pub(crate) mod moves;
 pub(crate) mod reclaims;
 mod registers;
 pub(crate) mod stages;
+mod undo;
 
 use std::time::Duration;
 
@@ -170,6 +171,7 @@ impl<'a> Users<'a> {
             Workload::Reclaims => reclaims::act(self, round).await?,
             Workload::Devices => devices::act(self, round).await?,
             Workload::Claims => claims::act(self, round, random).await?,
+            Workload::Undo => Box::pin(undo::act(self, round, random)).await?,
             _ => {}
         }
         Ok(())
@@ -249,6 +251,7 @@ fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
         Workload::Moves => moves::initial_objects(random),
         Workload::Stages => stages::initial_objects(),
         Workload::Reclaims => reclaims::initial_objects(),
+        Workload::Undo => undo::initial_objects(),
         Workload::Devices => devices::initial_objects(),
         Workload::Claims => claims::initial_objects(),
         Workload::Packing | Workload::Gang | Workload::Job | Workload::CronJob | Workload::Owners => Vec::new(),

@@ -12,7 +12,12 @@ use crate::object::{condition, name, namespace, node_name, owners, phase, resour
 type Count = fn(&Cluster) -> usize;
 type CountOfTheWhole = fn(&History) -> usize;
 
-const CASES: [(&str, Count); 15] = [
+const CASES: [(&str, Count); 16] = [
+    ("UndoBesideNewerClaims", |it| {
+        let created = it.log.iter().filter_map(|change| change.created(crate::history::STATEFUL_SETS));
+        let is_guarded = |policy: &Value| policy["whenDeleted"] == "Delete" && policy["whenScaled"] == "Retain";
+        created.filter(|set| is_guarded(&set["spec"]["persistentVolumeClaimRetentionPolicy"])).count()
+    }),
     ("BatchedRenewal", |it| {
         let renewed: BTreeSet<u64> = it.renewals.iter().map(resource_version).collect();
         let changes: Vec<_> = it.changes_of(LEASES).filter(|change| renewed.contains(&change.revision)).collect();

@@ -37,7 +37,7 @@ fn claim(name: &str) -> Value {
 }
 
 /// With two replicas, a division that changes would scale one copy down, which deletes a claim too.
-fn ledger() -> Value {
+pub(super) fn ledger() -> Value {
     let mut template = template("ledger");
     template["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     let spec = json!({
@@ -74,7 +74,7 @@ pub(super) async fn act(users: &Users<'_>, round: u32, random: &Random) -> anyho
     Ok(())
 }
 
-async fn delete(context: &Context, cluster: &Cluster, object: &Value, policy: &str) {
+pub(super) async fn delete(context: &Context, cluster: &Cluster, object: &Value, policy: &str) {
     let deletion = Deletion { uid: uid(object).to_owned(), sent: context.recorder.now(), cascades: policy != "Orphan" };
     context.recorder.history().deletions.push(deletion);
     let options = json!({
