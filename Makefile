@@ -319,7 +319,7 @@ bench-scale: root tools ## What up to 100,000 simulated nodes and their pods cos
 	bench/scale
 
 bench-backup: root tools ## A restore of 50,000 pods from S3, an undo of 1,000 objects, what backups cost, and the recovery of a volume of 1 GB (needs micromamba)
-	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure
+	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure undo:postgres_figure
 	MEGABYTES=900 tests/backup/run $(BUILT)/quorate volume_recover volume_disaster
 	tests/backup/run $(BUILT)/quorate local_figure
 
