@@ -221,8 +221,8 @@ async fn is_held_since_deletion(storage: &Storage, node: &str, own: &Record) -> 
 
 fn taken(node: &str, range: Ipv4Net, owner: &str) -> Status {
     let why = format!(
-        "pod CIDR {range} belongs to node {owner:?}; choose another range, or let the machine join again with an empty data \
-         directory"
+        "pod CIDR {range} belongs to node {owner:?}; choose another range, or restart the node with a new token \
+         and the same data directory"
     );
     Status::forbidden(&GroupResource::new("", "nodes"), node, why)
 }
