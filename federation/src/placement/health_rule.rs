@@ -82,14 +82,16 @@ impl TryFrom<Source> for HealthRule {
 
 /// The rule for a kind. A Placement's own replaces a shipped one.
 pub(crate) fn find(own: &[Arc<HealthRule>], group: &str, kind: &str) -> Option<Arc<HealthRule>> {
-    let matches = |rule: &&Arc<HealthRule>| {
-        rule.source.kind == kind && rule.source.api_version.split_once('/').unwrap_or_default().0 == group
-    };
+    let matches = |rule: &&Arc<HealthRule>| rule.is_for(group, kind);
     // Compiling the shipped rules is of no use to a hub that has only workloads of built-in kinds.
     own.iter().find(matches).or_else(|| group.contains('.').then(|| SHIPPED.iter().find(matches))?).cloned()
 }
 
 impl HealthRule {
+    pub(crate) fn is_for(&self, group: &str, kind: &str) -> bool {
+        self.source.kind == kind && self.source.api_version.split_once('/').unwrap_or_default().0 == group
+    }
+
     pub(crate) fn evaluate(&self, metadata: &Value, spec: &Value, status: &Value) -> Readiness {
         let too_costly =
             || Readiness::Unknown("its health rule costs too much; simplify it in spec.healthCheckExprs".to_owned());

@@ -179,7 +179,12 @@ impl Record {
     /// Whether running replicas can be in other clusters under `next`. A new limit moves only those that do not run.
     pub(crate) fn moves_to(&self, next: &Self) -> bool {
         let lifts_limits = self.limits.keys().any(|object| !next.limits.contains_key(object));
-        self.clusters != next.clusters || self.pinned != next.pinned || self.divided != next.divided || lifts_limits
+        // Jobs that follow a claim come and go, and must not restart the timeout of a move.
+        let has_replicas = |(object, _): &(&String, &Vec<Assignment>)| {
+            !object.starts_with("job.batch/") && !object.starts_with("pod/")
+        };
+        let changes_pins = self.pinned.iter().filter(has_replicas).ne(next.pinned.iter().filter(has_replicas));
+        self.clusters != next.clusters || changes_pins || self.divided != next.divided || lifts_limits
     }
 
     /// Whether nothing is left to remember.

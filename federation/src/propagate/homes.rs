@@ -99,22 +99,20 @@ impl Situation<'_> {
                 self.stay(template, placed, &mut users, &mut review)
             };
 
-            let entry =
-                || Stateful { object: object.clone(), deletes_claims: template.holds_data(), ..Stateful::default() };
-            match home {
-                Ok(None) => {}
-                Ok(home) => {
-                    let follows_claim = mounts(template).next().is_some();
-                    objects.insert(object.clone(), Stateful { home, follows_claim, ..entry() });
+            let home = home.unwrap_or_else(|note| {
+                review.blocked.insert(template.key.clone(), note);
+                if objects.get(&object).is_some_and(|it| !it.is_presumed) {
+                    objects.remove(&object);
                 }
-                Err(note) => {
-                    review.blocked.insert(template.key.clone(), note);
-                    if placed.is_some() {
-                        objects.entry(object.clone()).or_insert_with(entry);
-                    } else {
-                        objects.remove(&object);
-                    }
-                }
+                placed.map(<[_]>::to_vec)
+            });
+            if home.is_some() {
+                let follows_claim = mounts(template).next().is_some();
+                let deletes_claims = template.holds_data();
+                objects.insert(
+                    object.clone(),
+                    Stateful { object, deletes_claims, is_presumed: false, home, follows_claim },
+                );
             }
         }
 
@@ -263,6 +261,14 @@ impl Situation<'_> {
         }
         if !self.previous.divided || !self.next.divided {
             return Ok(placed.to_vec());
+        }
+
+        if let [only] = placed
+            && let Some(assigned) = self.next.clusters.iter().find(|it| it.name == only.name)
+        {
+            // No other cluster can take its replicas, so the maximum may only rise.
+            let max_replicas = only.max_replicas.zip(assigned.max_replicas).map(|(old, new)| old.max(new));
+            return Ok(vec![Assignment { max_replicas, ..only.clone() }]);
         }
 
         let has_data = placed.iter().any(|it| self.bound(&it.name).is_some() && may_have_data(&it.name));

@@ -135,10 +135,21 @@ impl Inputs {
                 self.units_of(&next.namespace).filter(|it| it.name != unit.name).filter_map(|it| it.decision.as_ref());
             let recorded =
                 [previous].into_iter().chain(others).find_map(|it| it.identities.get(name)).map(String::as_str);
-            let id = if may_move { present.or(recorded) } else { recorded.or(present) };
+            let id = if may_move || present != recorded && self.is_spare_duplicate(previous, name) {
+                present.or(recorded)
+            } else {
+                recorded.or(present)
+            };
             Some((name.clone(), id?.to_owned()))
         };
         next.homes().into_iter().filter_map(identify).collect()
+    }
+
+    /// Whether everything that had data in the cluster also has it in one that is still the same.
+    fn is_spare_duplicate(&self, record: &Record, cluster: &String) -> bool {
+        record.identities.contains_key(cluster)
+            && record.retained.values().flatten().all(|home| home.name != *cluster)
+            && record.stateful.iter().all(|object| !self.replaced_homes(record, object).contains(&cluster))
     }
 
     /// The homes of an object whose names now belong to other clusters, or to ones that are not identified.
@@ -167,7 +178,8 @@ impl Inputs {
     /// Why objects with data are not written.
     pub(super) fn data_obstacles(&self, unit: &Unit, record: &Record) -> Vec<Note> {
         let replaced = record.stateful.iter().find_map(|object| {
-            let cluster = self.replaced_homes(record, object).pop()?;
+            let cluster =
+                self.replaced_homes(record, object).into_iter().find(|name| !self.peers[*name].id().is_empty())?;
             let message = format!(
                 "{cluster} is not the cluster that has the data of {object}; join that one under any name, or set \
                  spec.moveClaims to start without the data"

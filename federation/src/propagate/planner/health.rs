@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Inputs, Unit};
 use crate::client::items;
 use crate::members::Reach;
-use crate::placement::decide::listed;
+use crate::placement::decide::{Note, listed};
 use crate::placement::rollout::Progress;
 use crate::propagate::kinds::{self, Kind, ObjectKey, within};
 use crate::propagate::link::Entry;
@@ -86,6 +86,18 @@ fn assess(entry: &Entry, template: &Template, is_reported: bool, proven: &mut Op
 }
 
 impl Inputs {
+    pub(super) fn unused_health_rule(&self, unit: &Unit) -> Option<Note> {
+        let catalog = self.hub.catalog.borrow();
+        let index =
+            unit.behaviour.health_check_exprs.iter().position(|rule| {
+                !catalog.values().any(|kind| rule.is_for(kind.resource.group(), &kind.resource.kind))
+            })?;
+
+        let message =
+            format!("spec.healthCheckExprs[{index}] names no kind of the hub; correct it or install its definition");
+        Some(Note::new("UnusedHealthRule", message))
+    }
+
     pub(super) fn declares_status(&self, kind: &Kind) -> bool {
         let definition = kind
             .definition

@@ -3,6 +3,7 @@
 //! The other changes of that apply may come later, so every scale-down waits as long as a revision would. If none
 //! follows, it takes effect everywhere. Otherwise the revision records the earlier replicas for the clusters that lack it.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use quorate_env::clock::Instant;
 
 use super::revisions::QUIET;
 use super::{Inputs, Planner, Unit};
+use crate::members::Reach;
 use crate::placement::policy::PolicyName;
 use crate::propagate::kinds::ObjectKey;
 use crate::propagate::template::Template;
@@ -19,6 +21,8 @@ struct Scale {
     replicas: u32,
     /// Since when the template has had fewer.
     lowered: Option<Instant>,
+    /// `replicas` is the revision's, and the members have not shown whether the workload still runs.
+    is_presumed: bool,
 }
 
 /// The replicas that are in force for each staged workload. `None` until this leader has read them.
@@ -28,6 +32,10 @@ pub(super) struct Scales(Option<BTreeMap<ObjectKey, Scale>>);
 impl Scales {
     pub(super) fn is_waiting(&self) -> bool {
         self.0.iter().flatten().any(|(_, scale)| scale.lowered.is_some())
+    }
+
+    pub(super) fn is_presumed(&self, key: &ObjectKey) -> bool {
+        self.get(key).is_some_and(|scale| scale.is_presumed)
     }
 
     fn get(&self, key: &ObjectKey) -> Option<Scale> {
@@ -56,11 +64,21 @@ impl Unit {
 }
 
 impl Inputs {
+    fn has_replicas(&self, key: &ObjectKey) -> bool {
+        self.peers.values().any(|peer| {
+            peer.link.copies.lock().entries.get(key).and_then(|entry| entry.copy.as_ref()?.replicas) > Some(0)
+        })
+    }
+
     fn next_scales(&self, namespace: &str, unit: &Unit) -> BTreeMap<ObjectKey, Scale> {
         let now = self.now();
         let templates = self.staged_templates(namespace, unit);
         let latest = unit.progress().and_then(|progress| unit.revision(progress.latest));
         let is_revising = || unit.staging.unsaved.is_some() || latest.is_some_and(|it| !it.has(&templates, true));
+
+        let is_read = LazyCell::new(|| {
+            self.peers.values().all(|peer| peer.member.reach == Reach::Unreachable || peer.link.copies.lock().is_read())
+        });
 
         // A rollback could not bring back the claims that these lose with their replicas.
         let loses_claims = |it: &Template| it.holds_data() || it.kind.definition.is_some() && self.is_stateful(it);
@@ -70,12 +88,16 @@ impl Inputs {
             let recorded = || {
                 let version =
                     latest.filter(|_| replicas == 0 && is_revising())?.objects.get(&template.key.to_string())?;
-                Some(Scale { replicas: version.replicas(&template.kind)?, lowered: None })
+                Some(Scale { replicas: version.replicas(&template.kind)?, lowered: None, is_presumed: true })
             };
             let higher = unit.staging.scales.get(&template.key).or_else(recorded).filter(|old| old.replicas > replicas);
+            let higher = higher.filter(|old| !old.is_presumed || !*is_read || self.has_replicas(&template.key));
             let held = higher.filter(|old| old.lowered.is_none_or(|since| now < since + QUIET) || is_revising());
-            let scale = held
-                .map_or(Scale { replicas, lowered: None }, |old| Scale { lowered: old.lowered.or(Some(now)), ..old });
+            let scale = held.map_or(Scale { replicas, lowered: None, is_presumed: false }, |old| Scale {
+                lowered: old.lowered.or(Some(now)),
+                is_presumed: old.is_presumed && !*is_read,
+                ..old
+            });
             Some((template.key.clone(), scale))
         });
         scales.collect()
@@ -99,7 +121,7 @@ impl Planner {
 
         let mut is_released = false;
         for (key, old) in unit.staging.scales.0.iter().flatten() {
-            if scales.get(key).is_none_or(|new| new.replicas < old.replicas) {
+            if scales.get(key).is_none_or(|new| new.replicas < old.replicas || new.is_presumed != old.is_presumed) {
                 self.dirty.objects.insert(key.clone());
                 is_released = true;
             }

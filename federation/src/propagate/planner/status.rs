@@ -87,6 +87,7 @@ impl Inputs {
             report.notes.extend(self.unplaced_release_objects(namespace));
             report.notes.extend(self.services_without_endpoints(namespace, unit));
             report.notes.extend(self.exhausted_quotas(namespace, unit));
+            report.notes.extend(self.unused_health_rule(unit));
             report.notes.extend(unit.rollout_note(namespace));
         }
         report.truncate();

@@ -195,6 +195,7 @@ impl Planner {
             || is_unreviewed
             || is_blocked
             || is_handing_over
+            || winner.is_some_and(|unit| unit.staging.scales.is_presumed(key))
             || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let defaulted = defaulted
             .filter(|_| key.is_namespace() || winner.is_some_and(|unit| unit.behaviour.omits_defaults()))

@@ -119,3 +119,28 @@ async fn a_new_storage_version_does_not_skip_the_stages() {
     lab.settle().await;
     assert_eq!(field(&lab, "databases", "orders", "/spec/image"), json!(["good", "good"]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_stages_a_scale_down_that_it_missed_but_starts_nothing_that_was_stopped() {
+    for (was_stopped, expected) in [(false, 2), (true, 0)] {
+        let mut lab = shop(staged(json!({}))).await;
+        create(&lab.hub, "Deployment", "web", json!({"replicas": 0}));
+        if was_stopped {
+            lab.settle().await;
+        }
+
+        lab.depose();
+        set_image(&lab, "green", "bad");
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(0), Some(expected)]);
+        lab.depose();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_for_a_misspelt_kind_is_reported() {
+    let mut lab = Lab::new();
+    let rules = json!([{"apiVersion": "example.com/v1", "kind": "DataBase", "current": "true"}]);
+    lab.place("shop", json!({ "healthCheckExprs": rules })).await;
+    assert_eq!(lab.reasons("shop"), ["UnusedHealthRule"]);
+}
