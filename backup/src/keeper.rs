@@ -67,6 +67,10 @@ impl Config {
     ) -> Self {
         Self { data_dir, disk_percent, interval, keep, upload, setup, offsite: None }
     }
+
+    fn retention(&self) -> Retention {
+        Retention { interval: self.interval, latest: self.keep, daily: 0, weekly: 0 }
+    }
 }
 
 /// A bucket and its recovery keys.
@@ -111,9 +115,7 @@ impl Backups {
         notify: impl Fn(Notice) + Send + 'static,
         scope: &Scope,
     ) -> Arc<Self> {
-        let root = config.data_dir.join(DIRECTORY);
-        let local_keys = Mutex::new(LocalKeys::new(root.clone(), env.random.clone()));
-        let retention = Retention { interval: config.interval, latest: config.keep, daily: 0, weekly: 0 };
+        let retention = config.retention();
         let fixed = config.upload.clone().map(|Upload { bucket, keys }| Destination { bucket, keys, retention });
         let offsite = config.offsite.as_ref().map_or_else(|| Offsite::fixed(fixed), Offsite::new);
 
@@ -124,6 +126,19 @@ impl Backups {
             }
         }
 
+        Self::start_with(offsite, config, store, env, notify, scope)
+    }
+
+    pub(crate) fn start_with(
+        offsite: Offsite,
+        config: Config,
+        store: Store,
+        env: Env,
+        notify: impl Fn(Notice) + Send + 'static,
+        scope: &Scope,
+    ) -> Arc<Self> {
+        let root = config.data_dir.join(DIRECTORY);
+        let local_keys = Mutex::new(LocalKeys::new(root.clone(), env.random.clone()));
         let backups = Arc::new(Self {
             config,
             store,
@@ -142,7 +157,7 @@ impl Backups {
                 backups: Arc::clone(&backups),
                 place: Place::Directory(root),
                 recovery_keys: None,
-                retention,
+                retention: backups.config.retention(),
                 copy_every: COPY_EVERY,
                 // The data directory gets no copy of keys that its operator may keep elsewhere.
                 setup: Setup::default(),

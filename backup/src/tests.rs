@@ -9,14 +9,15 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
-use quorate_env::{Env, Scope};
+use quorate_env::{Clock, Env, Scope};
 use quorate_raft_store::backup::{self, BackupReport, Restore, Until, Version};
 use quorate_raft_store::{Disk, Op, Sealing, SimulatedDisk, Store, Transaction};
 
 use crate::bucket::{Bucket, PART_BYTES};
 use crate::catalog::Chunk;
+use crate::offsite::{Destination, Offsite};
 use crate::place::Place;
-use crate::{Backups, Config, Keys, Repository, Setup, Upload};
+use crate::{Backups, Config, Keys, Repository, Retention, Setup, Upload};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const MARK: &str = "q7Zk3xPv9WbY";
@@ -29,9 +30,9 @@ struct Lab {
     store: Store,
 }
 
-async fn open(disk: Disk) -> Store {
+async fn open(disk: Disk, env: &Env) -> Store {
     let config = quorate_raft_store::Config { disk, ..quorate_raft_store::Config::in_memory("a") };
-    Store::open(config, Env::real(), Scope::root("store")).await.unwrap()
+    Store::open(config, env.clone(), Scope::root("store")).await.unwrap()
 }
 
 fn keys(numbers: &[u8]) -> Keys {
@@ -40,8 +41,12 @@ fn keys(numbers: &[u8]) -> Keys {
 
 impl Lab {
     async fn new() -> Self {
-        let store = open(Disk::Simulated(SimulatedDisk::default())).await;
-        let lab = Self { env: Env::real(), home: tempfile::tempdir().unwrap(), objects: Arc::default(), store };
+        Self::with_env(Env::real()).await
+    }
+
+    async fn with_env(env: Env) -> Self {
+        let store = open(Disk::Simulated(SimulatedDisk::default()), &env).await;
+        let lab = Self { env, home: tempfile::tempdir().unwrap(), objects: Arc::default(), store };
 
         // The first leader commits the id in the background, possibly after a client's first write.
         lab.until("a cluster id", async || lab.store.status().cluster_id.is_some()).await;
@@ -203,6 +208,42 @@ async fn verified_snapshots_replace_old_ones_and_a_damaged_one_is_passed_over() 
     let snapshots = lab.names(".snapshot").await;
     lab.truncate(&snapshots[snapshots.len() - 1]).await;
     assert_eq!(lab.restored(Until::End).await, "a b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_daily_snapshot_outlives_its_log_and_is_still_checked() {
+    let clock = Clock::simulated("2026-06-01T12:00:00Z".parse().unwrap());
+    let lab = Lab::with_env(Env { clock, ..Env::real() }).await;
+    let retention = Retention { interval: Duration::from_secs(1), latest: 1, daily: 2, weekly: 0 };
+    let offsite = Offsite::fixed(Some(Destination { bucket: lab.bucket(), keys: keys(&[1]), retention }));
+    let config = Config::new(lab.home.path().to_owned(), 0, HOUR, 1, None, Setup::default());
+    let scope = Scope::root("backups");
+
+    lab.put("a", MARK).await;
+    Backups::start_with(offsite, config, lab.store.clone(), lab.env.clone(), drop, &scope);
+    lab.until("a verified snapshot", async || !lab.names(".verified").await.is_empty()).await;
+
+    lab.env.clock.set_offset(86_400_000);
+    lab.until("the next day", async || !lab.names(".pruned").await.is_empty()).await;
+    lab.put("b", MARK).await;
+    let written = lab.store.status().applied_index;
+    let log = async || {
+        let names = lab.names(".log").await;
+        names.iter().map(|name| Chunk::parse(name.filename().unwrap()).unwrap()).collect::<Vec<_>>()
+    };
+    lab.until("the write is uploaded", async || log().await.iter().any(|chunk| chunk.last.index >= written)).await;
+    lab.put("c", MARK).await;
+    lab.until("its log is pruned", async || log().await.iter().all(|chunk| chunk.first > written)).await;
+
+    let refusal = lab.restored(Until::Time("2026-06-02T00:00:00Z".parse().unwrap())).await;
+    assert!(refusal.contains("is kept without its log"), "{refusal}");
+    let hint = refusal.rsplit(' ').next().unwrap().parse().unwrap();
+    assert_eq!(lab.restored(Until::Time(hint)).await, "a");
+
+    let daily = lab.names(".pruned").await[0].as_ref().replace(".pruned", "");
+    lab.truncate(&format!("{daily}.snapshot.0").into()).await;
+    lab.until("the damaged one expires", async || lab.names(&daily).await.is_empty()).await;
+    scope.close(DEADLINE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -135,16 +135,10 @@ mod tests {
         Wrapping::derive(pems.iter().copied(), &Random::seeded(1)).unwrap()
     }
 
-    /// `QUORATE_WRITE_RECORD=FILE` writes the record of a new format.
     #[test]
     fn the_golden_record_opens_in_each_step_of_a_rotation() {
         let settings: Settings = serde_json::from_str(include_str!("../../golden/bucket-settings-1.json")).unwrap();
-        let mut record: Record =
-            serde_json::from_slice(&std::fs::read("golden/bucket-record-1.json").unwrap()).unwrap();
-        if let Some(path) = std::env::var_os("QUORATE_WRITE_RECORD") {
-            record.envelopes = wrapping(&["old\n"]).wrap(&settings).unwrap();
-            std::fs::write(path, serde_json::to_string_pretty(&record).unwrap() + "\n").unwrap();
-        }
+        let mut record: Record = serde_json::from_str(include_str!("../../golden/bucket-record-1.json")).unwrap();
         let opens = |pems: &[&str], record: &Record| wrapping(pems).open(record).as_ref() == Some(&settings);
         assert!(opens(&["old\r\n"], &record) && !opens(&["new"], &record));
 
