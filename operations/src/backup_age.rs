@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use quorate_local_volumes::annotations;
+use quorate_local_volumes::volume::owner;
 use quorate_reflector::client::{Client, Resource, text};
 use quorate_restic::record::{Condition, Record};
 use serde::{Deserialize, Serialize};
@@ -67,8 +69,8 @@ impl std::fmt::Display for Overview {
 pub async fn loss_notes(client: &Client, nodes: &BTreeSet<String>) -> Vec<String> {
     let mut claims = Vec::new();
     let mut note = |volume: Value| {
-        let node = volume["metadata"]["annotations"]["quorate.io/node"].as_str();
-        if node.is_some_and(|node| nodes.contains(node)) && volume["status"]["phase"] == "Bound" {
+        let annotations = annotations(&volume);
+        if owner(&annotations).is_some_and(|node| nodes.contains(node)) && volume["status"]["phase"] == "Bound" {
             claims.push((Record::of(&volume).last.map(|last| last.time), full_name(&volume["spec"]["claimRef"])));
         }
     };

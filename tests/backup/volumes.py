@@ -245,6 +245,28 @@ def failover(cluster: Cluster) -> None:
         check_rights(claim)
 
 
+def full_disk(cluster: Cluster) -> None:
+    """Neither a restore nor a backup fills a small disk, and both succeed once there is space."""
+    cluster.start(nodes=1)
+    claim = files()
+    expected = contents(claim.directory())
+    disk = Path("n2/node/volumes")
+    disk.mkdir(parents=True)
+    run("mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", disk)
+    cluster.node(2)
+
+    answer = attempt(cluster.program, "volume", "move", "files", "--to=n2", "--yes")
+    assert "more disk space" in answer.stderr and not (disk / claim.volume).exists(), answer
+    run("mount", "-o", "remount,size=5m", disk)
+    until("the restore", lambda: contents(disk / claim.volume) == expected)
+
+    token = claim.request_backup()
+    claim.await_condition("BackupFailed", "more disk space")
+    run("mount", "-o", "remount,size=64m", disk)
+    claim.await_backup(token)
+    assert contents(claim.directory()) == expected
+
+
 def sql(statement: str) -> str:
     return run("kubectl", "exec", "db-0", "--", "psql", "-Atqc", statement).strip()
 
@@ -374,7 +396,7 @@ def rehearsal(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    cases = {f"volume_{case.__name__}": case for case in (backup, faults, failover, recover, move, disaster, rehearsal)}
+    cases = {f"volume_{case.__name__}": case for case in (backup, faults, failover, full_disk, recover, move, disaster, rehearsal)}
     assert os.environ["CASE"] in cases, f"the cases are {list(cases)}"
 
     with lan() as (_, [program, weed]):

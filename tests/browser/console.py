@@ -166,6 +166,10 @@ def warnings(processes: Processes, browser: Browser) -> None:
     browser.screenshot("services")
     browser.press("7")
     browser.shows(".row", "^data Pending default 2Gi none ReadWriteOnce")
+    path = "/api/v1/namespaces/default/persistentvolumeclaims/data/status"
+    backup = {"type": "BackedUp", "status": "False", "message": "the bucket is full", "lastProbeTime": "2020-01-01T00:00:00Z"}
+    api.call("PATCH", path, {"status": {"conditions": [backup]}})
+    browser.shows(".row", r"^data .* \d+d, failing")
     browser.press("4")
     browser.shows(".row", "^app ")
     browser.press(ENTER)

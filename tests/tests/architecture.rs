@@ -56,7 +56,10 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         ("quorate-restic", BTreeSet::from(leaf)),
-        ("quorate-volume-backups", leaf.into_iter().chain(["quorate-backup", "quorate-restic"]).collect()),
+        (
+            "quorate-volume-backups",
+            leaf.into_iter().chain(["quorate-backup", "quorate-local-volumes", "quorate-restic"]).collect(),
+        ),
         ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         (
             "quorate-apiserver-encryption",

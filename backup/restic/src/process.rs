@@ -56,21 +56,22 @@ impl std::fmt::Debug for Restic<'_> {
 
 #[derive(Clone, Copy)]
 enum Priority {
+    /// On a member, whose requests come first.
     Background,
-    /// An application waits for it.
+    /// On a node, where a stopped application may be waiting.
     Normal,
 }
 
 impl Restic<'_> {
     pub(crate) async fn init(&self) -> Result<(), ResticError> {
-        self.run(command(Priority::Background).arg("init")).await.map(drop)
+        self.run(command(Priority::Normal).arg("init")).await.map(drop)
     }
 
     /// Backs up the directory `name` in the scratch directory, and returns the snapshot's id.
     pub(crate) async fn backup(&self, name: &Path, claim: &str) -> Result<String, ResticError> {
         // The directory is named rather than entered, so that its own owner and mode are kept. Every file is read, since a
         // copy has new inodes, and an equal modification time does not prove equal content.
-        let mut command = command(Priority::Background);
+        let mut command = command(Priority::Normal);
         command.args(["backup", "--json", "--force", "--no-scan", "--tag", claim]).arg(Path::new(".").join(name));
         let output = self.run(&mut command).await?;
 

@@ -11,7 +11,7 @@ pub const RESOURCE: &str = "backups";
 pub const BEGIN: &str = "begin";
 /// Takes [`Finish`].
 pub const FINISH: &str = "finish";
-/// Takes [`Locate`], and answers with a [`RestoreJob`].
+/// Answers with the [`RestoreJob`] for the latest backup.
 pub const LOCATE: &str = "locate";
 /// restic's REST protocol, below `proxy/REPOSITORY`. Under this name a transfer takes no seat from other API requests.
 pub const PROXY: &str = "proxy";
@@ -63,12 +63,6 @@ pub struct Finish {
 pub struct Snapshot {
     pub id: String,
     pub bytes: u64,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Locate {
-    /// An id or its beginning. None for the latest.
-    pub snapshot: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::endpoint::Backend;
 use crate::process::{Restic, ResticError};
-use crate::protocol::{self, BackupJob, Begin, Finish, GROUP, Locate, PROXY, RESOURCE, RestoreJob, Snapshot};
+use crate::protocol::{self, BackupJob, Begin, Finish, GROUP, PROXY, RESOURCE, RestoreJob, Snapshot};
 
 /// The leader asks the bucket before it answers.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
@@ -70,17 +70,10 @@ impl Remote {
     }
 }
 
-/// Restores a snapshot, or else the latest, into the empty directory `scratch`, and returns the volume's root within it.
-pub async fn restore(
-    api: &Client,
-    volume: &str,
-    snapshot: Option<&str>,
-    scratch: &Path,
-    max_bytes: u64,
-) -> Result<PathBuf, String> {
+/// Restores the latest backup into the empty directory `scratch`, and returns the volume's root within it.
+pub async fn restore(api: &Client, volume: &str, scratch: &Path, max_bytes: u64) -> Result<PathBuf, String> {
     let remote = Remote::new(api, volume);
-    let wanted = json!(Locate { snapshot: snapshot.map(str::to_owned) });
-    let job: RestoreJob = remote.post(protocol::LOCATE, &wanted).await.map_err(|error| {
+    let job: RestoreJob = remote.post(protocol::LOCATE, &json!({})).await.map_err(|error| {
         // Nodes are authorized for these routes only once some volume is backed up.
         let is_off = error.code() == Some(403) && error.message().contains(GROUP);
         if is_off { "the cluster has no volume backups".to_owned() } else { error.to_string() }
@@ -103,7 +96,7 @@ pub async fn restore(
 fn only_directory(parent: &Path) -> std::io::Result<PathBuf> {
     match std::fs::read_dir(parent)?.take(2).collect::<Result<Vec<_>, _>>()?.as_slice() {
         [root] if root.file_type()?.is_dir() => Ok(root.path()),
-        _ => Err(std::io::Error::other("the snapshot does not hold exactly one directory; restore another one")),
+        _ => Err(std::io::Error::other("the snapshot does not hold exactly one directory")),
     }
 }
 

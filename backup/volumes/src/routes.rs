@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
 use quorate_api::status::{Status, without_reason};
 use quorate_reflector::client::{Error, items};
-use quorate_restic::protocol::{self, BackupJob, Begin, Finish, Locate, RestoreJob, Snapshot};
+use quorate_restic::protocol::{self, BackupJob, Begin, Finish, RestoreJob, Snapshot};
 use quorate_restic::record::{Backup, Upload};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -84,7 +84,7 @@ impl Routes {
         let (head, body) = call.request.into_parts();
         let answer = match (head.method, call.subresource.as_str()) {
             (Method::POST, protocol::BEGIN) => json!(begin(leader, &volume, decode(body).await?).boxed().await?),
-            (Method::POST, protocol::LOCATE) => json!(locate(leader, &volume, decode(body).await?).boxed().await?),
+            (Method::POST, protocol::LOCATE) => json!(locate(leader, &volume).boxed().await?),
             (Method::POST, protocol::FINISH) => {
                 finish(leader, &volume, decode(body).await?).boxed().await?;
                 json!(null)
@@ -275,15 +275,10 @@ async fn add_to_catalog(
     Ok(backup)
 }
 
-async fn locate(leader: &Leader, volume: &Volume, wanted: Locate) -> anyhow::Result<RestoreJob> {
+async fn locate(leader: &Leader, volume: &Volume) -> anyhow::Result<RestoreJob> {
     let folder = leader.folder(&volume.name)?;
-    let id = wanted.snapshot.unwrap_or_default();
-
-    let mut backups = folder.catalog().await?.into_iter().map(|entry| entry.backup);
-    let backup = backups.rfind(|backup| backup.snapshot.starts_with(&id)).ok_or_else(|| {
-        let which = format!("backup {id}");
-        refusal(404, format!("{} has no {} of volume {}", folder.bucket.url(), which.trim_end(), volume.name))
-    })?;
+    let none = || refusal(404, format!("{} has no backup of volume {}", folder.bucket.url(), volume.name));
+    let backup = folder.catalog().await?.pop().ok_or_else(none)?.backup;
 
     let access = folder.access(&backup.repository)?;
     Ok(RestoreJob { access, snapshot: Snapshot { id: backup.snapshot, bytes: backup.bytes } })

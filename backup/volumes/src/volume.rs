@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_local_volumes::volume::{Fill, PROVISIONER, generation, owner};
 use quorate_reflector::client::text;
 use quorate_restic::record::{Condition, ENABLED, INTERVAL, REQUEST, Record};
 use serde_json::Value;
 
-const PROVISIONER: &str = "quorate.io/local";
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_INTERVAL: Duration = Duration::from_hours(31 * 24);
 
@@ -51,15 +51,15 @@ pub(crate) fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 impl Volume {
     pub(crate) fn read(object: &Value) -> Self {
         let field = |pointer| text(object, pointer).to_owned();
-        let is_built_in = annotation(object, "pv.kubernetes.io/provisioned-by") == Some(PROVISIONER);
+        let annotations = quorate_local_volumes::annotations(object);
 
         Self {
             name: field("/metadata/name"),
             version: field("/metadata/resourceVersion"),
             created: field("/metadata/creationTimestamp").parse().unwrap_or_default(),
-            node: annotation(object, "quorate.io/node").filter(|_| is_built_in).map(str::to_owned),
-            generation: annotation(object, "quorate.io/generation").and_then(|number| number.parse().ok()).unwrap_or(0),
-            is_filling: annotation(object, "quorate.io/fill").is_some_and(|fill| fill != "done"),
+            node: owner(&annotations).cloned(),
+            generation: generation(&annotations),
+            is_filling: Fill::of(&annotations).is_some_and(|fill| fill != Fill::Done),
             class: field("/spec/storageClassName"),
             claim_namespace: field("/spec/claimRef/namespace"),
             claim_name: field("/spec/claimRef/name"),

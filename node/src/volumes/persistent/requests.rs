@@ -139,7 +139,7 @@ impl Persistent {
         let space = self.space();
         let spare = self.on_disk(name, move |_| space.spare_bytes()).await?;
 
-        let restored = quorate_restic::restore(&self.api, name, None, scratch.path(), spare).await;
+        let restored = quorate_restic::restore(&self.api, name, scratch.path(), spare).await;
         let restored = restored.map_err(|cause| PersistentError::Restore { path, cause })?;
         self.install(id, restored).await.map(|()| Outcome::Restored)
     }
