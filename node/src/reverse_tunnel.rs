@@ -107,7 +107,7 @@ impl ReverseTunnel {
                     let streams = scope.child("streams");
                     let outcome = serve(connection, server, &mut wanted, &streams).await;
                     streams.cancel();
-                    tracing::info!(error = outcome.err().map(tracing::field::display), "the reverse tunnel has closed");
+                    tracing::info!(error = outcome.err().map(tracing::field::debug), "the reverse tunnel has closed");
 
                     reported.clear();
                     if env.clock.now() - opened > RETRY_MAX {

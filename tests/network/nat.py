@@ -111,7 +111,7 @@ def the_flag_decides(members: list[Member], node: Machine) -> None:
 
     node.start("--reverse-tunnel=false")
     eventually("the annotation is removed", lambda: not is_announced(node.name))
-    assert "dial tcp" in attempt("kubectl", "logs", "web").stderr
+    assert f"{PRIVATE}:10250" in attempt("kubectl", "logs", "web").stderr
 
     node.stop(signal.SIGKILL)
     node.start("--reverse-tunnel")

@@ -19,7 +19,7 @@ def install_nft_gate() -> Path:
     wrapper = Path("bin/nft").resolve()
     wrapper.parent.mkdir()
     wrapper.write_text(f"""#!/bin/sh
-case "$*" in *-f*) ;; *) exec {shutil.which("nft")} "$@" ;; esac
+[ "$*" = "-f -" ] || exec {shutil.which("nft")} "$@"
 rules=$(cat)
 case $rules in *services*) while [ -e {gate} ]; do touch {gate}.reached; sleep 0.1; done ;; esac
 printf '%s\\n' "$rules" | {shutil.which("nft")} "$@"

@@ -113,10 +113,6 @@ def without_api(machine: Machine) -> None:
     until("no cache", lambda: not CACHE.is_mount())
 
 
-def agent_log(machine: Machine) -> str:
-    return (machine.logs / f"node-{machine.processes.index(machine.agent)}.log").read_text()
-
-
 def interrupted_start(machine: Machine) -> None:
     """Containers restart under an agent that has registered, but got no list of pods or could not set up their volumes."""
     machine.node(keep_pods=True)
@@ -125,17 +121,18 @@ def interrupted_start(machine: Machine) -> None:
     await_ready("web")
     stop(machine.agent)
 
-    flow_control = "flowcontrol.apiserver.k8s.io/v1"
-    limited = {"nominalConcurrencyShares": 0, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}}
-    apply("PriorityLevelConfiguration", "closed", flow_control, spec={"type": "Limited", "limited": limited})
-    rule = {"subjects": [{"kind": "Group", "group": {"name": "system:nodes"}}],
-            "resourceRules": [{"verbs": ["list", "watch"], "apiGroups": [""], "resources": ["pods"], "clusterScope": True}]}
-    apply("FlowSchema", "closed", flow_control, spec={"matchingPrecedence": 2, "priorityLevelConfiguration": {"name": "closed"}, "rules": [rule]})
+    rules = [rule for rule in json.loads(field("clusterrole/system:node", ".rules")) if "pods" not in rule.get("resources", [])]
+    apply("ClusterRole", "no-pods", "rbac.authorization.k8s.io/v1", rules=rules)
+    sh("kubectl", "create", "clusterrolebinding", "no-pods", "--clusterrole=no-pods", "--group=system:nodes")
+    kill_member(machine)
+    assert isinstance(machine.member.args, list)
+    machine.member = machine.start("member", *machine.member.args, "--authorization-mode=RBAC")
+    await_ready("web")
     machine.node(keep_pods=True)
-    until("the cached pods", lambda: any(text in agent_log(machine) for text in ("managing the cached ones", "starting without the API")))
     crash_and_await("web")
 
-    sh("kubectl", "delete", "secret/s", "flowschema/closed")
+    sh("kubectl", "delete", "secret/s")
+    sh("kubectl", "create", "clusterrolebinding", "all", "--clusterrole=system:node", "--group=system:nodes")
     await_event("pod/web", "FailedMount")
     kill_member(machine)
     crash_and_await("web")
