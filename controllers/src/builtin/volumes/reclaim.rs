@@ -96,7 +96,14 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
         None => vec![annotate(&node, &request, Some(&deletion(cache, volume)))],
         Some(REQUESTED) => Vec::new(),
         Some(DONE) if volume.is_deleting() => finalize(volume).into_iter().collect(),
-        Some(DONE) => vec![Action::Delete(Delete::of(target(volume), Some(volume.uid().to_owned())))],
+        Some(DONE) => {
+            // An undo may just have given the volume a new claim.
+            let resource_version = volume.metadata.resource_version.clone();
+            vec![Action::Delete(Delete {
+                resource_version,
+                ..Delete::of(target(volume), Some(volume.uid().to_owned()))
+            })]
+        }
         Some(answer) => {
             let error = node::decode::<Deletion>(answer).map_or_else(|| Some(answer.to_owned()), |own| own.error);
             let text = error.map(|error| format!("node {node_name:?}: {error}"));
