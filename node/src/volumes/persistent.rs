@@ -18,7 +18,6 @@ use quorate_reflector::client::{Client, Resource};
 use self::claim::Bound;
 use self::damaged::Damaged;
 pub(crate) use self::error::PersistentError;
-pub(crate) use self::instant_copy::{CopyError, InstantCopy};
 use self::monitor::Monitor;
 pub(crate) use self::monitor::VolumeUsage;
 pub(crate) use self::record::is_released_link;

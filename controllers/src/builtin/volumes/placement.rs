@@ -132,7 +132,8 @@ fn follow_up(cache: &Cache, volume: &PersistentVolume, node: &Node, request: &Re
             .collect(),
         (Task::Provide(spec), _) => {
             let installation = node.annotations().get(INSTALLATION);
-            if !spec.awaits_fill() && spec.installation.as_ref() == installation {
+            let is_recorded = !spec.awaits_fill() && spec.installation.as_ref() == installation;
+            if is_recorded && *outcome == Outcome::Done {
                 return Vec::new();
             }
 
@@ -143,7 +144,7 @@ fn follow_up(cache: &Cache, volume: &PersistentVolume, node: &Node, request: &Re
                 }
                 _ => normal(claim, "VolumeFilled", format!("the data is in place on node {name:?}")),
             });
-            std::iter::once(filled).chain(event).collect()
+            (!is_recorded).then_some(filled).into_iter().chain(event).collect()
         }
     }
 }

@@ -19,8 +19,10 @@ const MARKS: &str = "volumes-created";
 const SINCE: &str = ".since";
 /// Between the node's clock and the members'.
 const MAX_SKEW: SignedDuration = SignedDuration::from_mins(5);
+/// How long a mark outlasts its directory.
+const MARK_RETENTION: SignedDuration = SignedDuration::from_hours(90 * 24);
 
-/// A mark's content: the generation, then ` filling` until the data is in place. Release 0.2.0 wrote empty marks.
+/// A mark's content: the generation, then ` filling` while the data is not in place. Release 0.2.0 wrote empty marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     generation: u64,
@@ -60,7 +62,19 @@ pub(super) fn path(root: &Path, name: &str) -> PathBuf {
 /// Returns the time of the first start.
 pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<Option<Timestamp>> {
     mark(root, SINCE, &now.to_string())?;
+    for entry in fs::read_dir(root.join(MARKS))?.flatten().filter(|entry| entry.file_name() != SINCE) {
+        if let Err(error) = expire_mark(root, &entry, now) {
+            tracing::warn!(%error, file = %entry.path().display(), "cannot check a volume's mark");
+        }
+    }
     Ok(first_start(&root.join(MARKS).join(SINCE)))
+}
+
+fn expire_mark(root: &Path, entry: &fs::DirEntry, now: Timestamp) -> std::io::Result<()> {
+    let written = Timestamp::try_from(entry.metadata()?.modified()?).unwrap_or(now);
+    let has_expired = now.duration_since(written) > MARK_RETENTION
+        && Mark::read(root, &entry.file_name().to_string_lossy())?.is_some_and(|mark| mark.is_filling);
+    if has_expired { fs::remove_file(entry.path()) } else { Ok(()) }
 }
 
 /// An existing mark stays, so a full disk keeps no volume from being mounted again.
@@ -176,7 +190,7 @@ pub(super) fn delete(root: &Path, name: &str) -> Result<(), PersistentError> {
     durable::remove(&root.join(MARKS).join(name)).and_then(|()| remove::tree(&path)).map_err(described)
 }
 
-/// Moves the directory to the trash. The mark goes last, since it has the generation.
+/// Moves the directory to the trash. A mark stays: a restore of the store may bring the volume back after the purge.
 pub(super) fn discard(root: &Path, id: &VolumeId, entry: TrashEntry) -> Result<(), PersistentError> {
     let path = path(root, &id.name);
     let described = |error| PersistentError::io(&path, error);
@@ -194,7 +208,7 @@ pub(super) fn discard(root: &Path, id: &VolumeId, entry: TrashEntry) -> Result<(
     } else if trash::get(root, &id).map_err(described)?.is_none() {
         return delete(root, &id.name);
     }
-    durable::remove(&root.join(MARKS).join(&id.name)).map_err(described)
+    begin_fill(root, &id).or_else(|_full_disk| durable::remove(&root.join(MARKS).join(&id.name))).map_err(described)
 }
 
 #[cfg(test)]
@@ -254,6 +268,20 @@ mod tests {
         ] {
             assert_eq!(is_new(&spec, Some(now), now), expected, "{spec:?}");
         }
+    }
+
+    #[test]
+    fn a_store_from_before_a_move_gets_neither_the_outdated_copy_nor_an_empty_one() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let id = VolumeId { name: "a".to_owned(), generation: 0 };
+        let is_provided = || super::provide(root, "a", &Spec::default(), Timestamp::UNIX_EPOCH).unwrap();
+        assert!(is_provided());
+
+        discard(root, &id, TrashEntry { claim: "shop/db".to_owned(), ..TrashEntry::default() }).unwrap();
+        assert!(!is_provided());
+        trash::purge(root, &id).unwrap();
+        assert!(!is_provided());
     }
 
     #[test]

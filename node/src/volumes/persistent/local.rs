@@ -99,7 +99,7 @@ impl Persistent {
 
         if self.provide(bound.volume_name(), &spec).await? {
             Ok(())
-        } else if spec.awaits_fill() || spec.may_have_backup {
+        } else if spec.awaits_fill() || (spec.may_have_backup && spec.installation != self.installation) {
             Err(PersistentError::NotFilled)
         } else {
             Err(PersistentError::DirectoryMissing(directories::path(&self.root, bound.volume_name())))

@@ -65,9 +65,9 @@ pub(super) fn put(root: &Path, id: &VolumeId, volume: &Path, entry: TrashEntry) 
     durable::rename(volume, &directory(root, id))
 }
 
-/// Returns whether there was such an entry.
+/// Returns whether there was such an entry. An outdated copy does not count: the backups have newer data.
 pub(super) fn take(root: &Path, id: &VolumeId, volume: &Path) -> io::Result<bool> {
-    if get(root, id)?.is_none() {
+    if get(root, id)?.is_none_or(|entry| entry.expires.is_none()) {
         return Ok(false);
     }
     durable::rename(&directory(root, id), volume)?;
