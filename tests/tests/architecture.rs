@@ -77,7 +77,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 .chain(["quorate-restic"])
                 .collect(),
         ),
-        ("quorate-federation", BTreeSet::from(leaf)),
+        ("quorate-federation", leaf.into_iter().chain(["quorate-cel"]).collect()),
         ("quorate-console", BTreeSet::from(leaf)),
         (
             "quorate-control-plane-sim",
