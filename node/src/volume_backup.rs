@@ -3,6 +3,8 @@
 //! The list only wakes this task: the leader decides again when a backup begins. Volumes that share a pod are copied at one
 //! instant, and are reported only after all of them are uploaded, so that their latest backups belong together.
 
+mod size;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +17,11 @@ use quorate_restic::protocol::{BackupJob, Snapshot};
 use quorate_restic::record::DUE;
 
 use crate::own_node::OwnNode;
-use crate::volumes::disk_bytes;
 use crate::volumes::persistent::{Persistent, VolumeId};
 
 /// Before the leader is asked again about a volume that is still listed.
 const POLL: Duration = Duration::from_secs(2);
+const BEGIN_RETRY: Duration = Duration::from_secs(5);
 /// After a backup that could not be reported. The leader knows of no failure then, so it does not space the pauses out.
 const UNREPORTED_DELAY: Duration = Duration::from_mins(1);
 
@@ -69,15 +71,19 @@ impl Uploader {
 
     /// Returns how long to leave the volume alone.
     async fn back_up(&self, volume: &str) -> Duration {
-        let uploads = self.begin(volume).await.unwrap_or_else(|error| {
-            tracing::debug!(volume, %error, "a volume's backup cannot begin");
-            Vec::new()
-        });
-        if uploads.is_empty() {
-            return POLL;
-        }
+        let mut uploads = Vec::new();
+        let snapshots = match self.begin(volume, &mut uploads).await {
+            Ok(()) if uploads.is_empty() => return POLL,
+            Ok(()) => Box::pin(self.copy_and_upload(&uploads)).await,
+            // A conflict means that the leader prunes one of the repositories.
+            Err(error) if uploads.is_empty() || error.is_conflict() => {
+                tracing::debug!(volume, %error, "a volume's backup cannot begin");
+                return BEGIN_RETRY;
+            }
+            Err(error) => Err(format!("another volume of the same pod cannot be backed up: {error}")),
+        };
 
-        let outcomes: Vec<_> = match Box::pin(self.copy_and_upload(&uploads)).await {
+        let outcomes: Vec<_> = match snapshots {
             Ok(snapshots) => snapshots.into_iter().map(Ok).collect(),
             Err(error) => {
                 tracing::warn!(volume, error, "a volume's backup failed");
@@ -95,10 +101,10 @@ impl Uploader {
         }
     }
 
-    async fn begin(&self, volume: &str) -> Result<Vec<Upload>, Error> {
+    async fn begin(&self, volume: &str, uploads: &mut Vec<Upload>) -> Result<(), Error> {
         let remote = Remote::new(&self.api, volume);
-        let Some(job) = remote.begin(false).await? else { return Ok(Vec::new()) };
-        let mut uploads = vec![Upload { volume: volume.to_owned(), remote, job }];
+        let Some(job) = remote.begin(false).await? else { return Ok(()) };
+        uploads.push(Upload { volume: volume.to_owned(), remote, job });
 
         let mut companions = self.volumes.sharing_pods_with(volume);
         companions.remove(volume);
@@ -108,7 +114,7 @@ impl Uploader {
                 uploads.push(Upload { volume: companion, remote, job });
             }
         }
-        Ok(uploads)
+        Ok(())
     }
 
     async fn copy_and_upload(&self, uploads: &[Upload]) -> Result<Vec<Snapshot>, String> {
@@ -124,8 +130,8 @@ impl Uploader {
         let mut snapshots = Vec::new();
         for Upload { volume, remote, job } in uploads {
             let path = copy.path(volume);
-            let id = remote.upload(job, &path).await.map_err(|error| error.to_string())?;
-            let bytes = blocking(move || disk_bytes(&path)).await;
+            let bytes = blocking(move || size::measure(&path)).await.map_err(|error| error.to_string())?;
+            let id = remote.upload(job, &copy.path(volume)).await.map_err(|error| error.to_string())?;
 
             tracing::info!(volume, snapshot = id, bytes, pause = ?copy.pause, "uploaded a volume's backup");
             snapshots.push(Snapshot { id, bytes });

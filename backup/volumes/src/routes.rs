@@ -190,7 +190,7 @@ async fn begin(leader: &Leader, volume: &Volume, wish: Begin) -> anyhow::Result<
         Ok(())
     };
     leader.update(&volume.name, &fail).await?;
-    Ok(None)
+    Err(refusal(502, message))
 }
 
 async fn open_upload(leader: &Leader, volume: &Volume) -> anyhow::Result<BackupJob> {

@@ -72,10 +72,12 @@ pub(crate) fn maintenance(volume: &Volume, policy: &Policy, now: Timestamp) -> O
         verified.snapshot != last.snapshot && (is_urgent || elapsed(verified.time, now) >= period)
     });
 
-    if needs_trial {
-        return Some(Maintenance::Trial(last.clone()));
+    // Pruning that keeps failing must not hold up the trials.
+    let can_prune = record.needs_pruning && record.verified.is_some() && !volume.is_uploading();
+    if can_prune && (!needs_trial || record.maintenance_failure.is_none()) {
+        return Some(Maintenance::Prune);
     }
-    (record.needs_pruning && !volume.is_uploading()).then_some(Maintenance::Prune)
+    needs_trial.then(|| Maintenance::Trial(last.clone()))
 }
 
 /// None for a volume that has no backup and wants none.

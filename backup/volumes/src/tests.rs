@@ -226,7 +226,9 @@ fn trials_are_daily_and_pruning_waits_for_the_upload() {
     volume.record.upload = Some(Upload::default());
     assert_eq!(task(&volume, HOUR), None);
     volume.generation = 1;
-    assert_eq!(task(&volume, HOUR), Some(Maintenance::Prune));
+    assert_eq!(task(&volume, DAY), Some(Maintenance::Prune));
+    volume.record.maintenance_failure = Some(Failure::default());
+    assert_eq!(task(&volume, DAY), Some(Maintenance::Trial(backup(HOUR))));
 }
 
 #[test]
