@@ -299,6 +299,10 @@ def logind(machine: Machine) -> None:
     await_locks(1)
     assert pid("web") == before
 
+    # A query that fails after the announcement must not release the lock.
+    busctl = systemctl.with_name("busctl")
+    busctl.write_text('#!/bin/sh\nrm "$0"; exit 1\n')
+    busctl.chmod(0o755)
     (WORK / "preparing").touch()
     await_locks(0)
     assert not pid("web") and (TRACE / "log").read_text() == "hook\n"

@@ -21,7 +21,8 @@ const PROPERTY: &str = "busctl get-property org.freedesktop.login1 /org/freedesk
 const MONITOR: &str = "exec 3<&0; { read -r _ <&3; kill 0; } >/dev/null & exec busctl monitor --json=short \
                        --match=type=signal,sender=org.freedesktop.login1,member=PrepareForShutdown";
 const INHIBIT: &str = "exec systemd-inhibit --what=shutdown --mode=delay --who=quorate --why='Stopping pods' cat";
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A machine is busiest while it shuts down.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The property is also read without a signal, soon after the monitor's start and then ever more rarely.
 const RECHECK_INITIAL: Duration = Duration::from_secs(1);
 const RECHECK_MAX: Duration = Duration::from_mins(5);
@@ -104,7 +105,14 @@ async fn monitor(state: &watch::Sender<bool>, env: &Env) -> io::Result<()> {
 
     loop {
         let signal = env.clock.timeout(recheck.next_delay(), signals.next_line()).await;
-        state.send_replace(is_preparing(&env.clock).await?);
+        match is_preparing(&env.clock).await {
+            Ok(is_preparing) => _ = state.send_replace(is_preparing),
+            // Returning the error would release the lock, and logind grants no other during a shutdown.
+            Err(error) => {
+                tracing::debug!(%error, "cannot read logind's state; retrying");
+                recheck.reset();
+            }
+        }
 
         if matches!(signal, Ok(Ok(None) | Err(_))) {
             return Err(io::Error::other("busctl monitor has exited"));
