@@ -199,7 +199,8 @@ def later_namespace(shop: Namespace) -> None:
     tenant = Namespace(shop.name).tenant("persistentvolumes")
 
     history = shop.kubectl("get", tenant, f"--raw=/quorate/v1/history?namespace={shop.name}&volumes=true&since=2001-01-01T00:00:00Z")
-    assert '"persistentvolumeclaims"' in history and '"persistentvolumes"' not in history
+    resources = {item["resource"] for item in json.loads(history)["items"]}
+    assert "persistentvolumeclaims" in resources and "persistentvolumes" not in resources, resources
     assert "stays Pending until an administrator" in shop.restore(before, "pvc/data-db-0", tenant, "--allow-newer-namespace")
     for _ in range(2):
         assert "may be another tenant's" in shop.restore(before, status=1)
@@ -310,7 +311,8 @@ def run_cases(names: list[str], cgroup: str) -> None:
         run("ip", *command.split())
 
     flags = [f"--data-dir={Path.cwd()}/data", f"--kubeconfig={os.environ['KUBECONFIG']}", f"--node-address={ADDRESS}", f"--cgroup-root={cgroup}",
-             "--eviction-hard=memory.available<10Mi", f"--image-archives={CACHE}/images/busybox.tar,{CACHE}/images/postgres.tar"]
+             "--eviction-hard=memory.available<10Mi", "--image-gc-high-threshold=100",
+             f"--image-archives={CACHE}/images/busybox.tar,{CACHE}/images/postgres.tar"]
     with running("log", QUORATE, "up", "--name=one", "--runtime=containerd", *flags):
         try:
             until("a backup", lambda: "restorable to" in attempt(QUORATE, "status").stdout)
