@@ -17,8 +17,8 @@ from pathlib import Path
 
 import bucket
 from harness.commands import attempt, run
-from lan import condition, get, kubectl, lan
-from volumes_cluster import PREFIX, Claim, Cluster, add_key, schedule, until, workload
+from lan import kubectl, lan
+from volumes_cluster import PREFIX, Claim, Cluster, add_key, condition, get, schedule, until, workload
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/volume-backups.md"
 MEGABYTES = int(os.environ.get("MEGABYTES", "15"))
@@ -274,12 +274,12 @@ def sql(statement: str) -> str:
 def database() -> Claim:
     """It is backed up under load, with the note `saved`."""
     claim = Claim("data")
-    ready = {"exec": {"command": ["pg_isready", "-q"]}, "periodSeconds": 2, "timeoutSeconds": 30}
+    ready = {"exec": {"command": ["pg_isready", "-q"]}, "periodSeconds": 5, "timeoutSeconds": 30}
     workload("db", [claim], image="quorate/postgres:1", args=["start-postgres", "-c", "max_wal_size=64MB"], readinessProbe=ready)
     run("kubectl", "exec", "db-0", "--", "pgbench", "--initialize", f"--scale={max(MEGABYTES // MEGABYTES_PER_SCALE, 1)}")
     sql("create table notes as select 'saved' as note")
 
-    load = ["kubectl", "exec", "db-0", "--", "pgbench", "--rate=20", "--time=100000"]
+    load = ["kubectl", "exec", "db-0", "--", "pgbench", "--rate=5", "--time=100000"]
     client = subprocess.Popen(load, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     until("transactions", lambda: sql("select count(*) from pgbench_history") != "0")
     claim.back_up()
@@ -404,8 +404,9 @@ def main() -> None:
         bucket.start_server(weed)
         until("the S3 server", lambda: bucket.filer("PUT", "test/started", b"x" * 4096)[0] == 201)
         until("its S3 port", lambda: socket.create_connection(("127.0.0.1", bucket.S3_PORT))).close()
+        case = cases[os.environ["CASE"]]
         try:
-            cases[os.environ["CASE"]](Cluster(program, bucket.Proxy()))
+            case(Cluster(program, bucket.Proxy(), ["postgres"] if case in (recover, move, disaster, rehearsal) else []))
         except BaseException:
             print(attempt("kubectl", "--request-timeout=10s", "describe", "pv,pvc,pods").stdout)
             raise

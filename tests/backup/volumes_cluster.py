@@ -6,13 +6,16 @@ import os
 import signal
 import subprocess
 import uuid
+from functools import cache
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
 import bucket
 from harness import commands
+from harness.api import Api, RequestFailed
 from harness.waiting import Waiter
-from lan import Machine, apply, condition, get, kubectl
+from lan import Machine, apply, kubectl
 
 DEADLINE = 300 + int(os.environ.get("MEGABYTES", "0"))
 ROUTER = "172.30.0.1"
@@ -20,7 +23,24 @@ S3 = [f"--s3-endpoint=http://127.0.0.1:{bucket.PROXY_PORT}", "--s3-credentials-f
 URL = "s3://test/cluster"
 PREFIX = "volumes.quorate.io"
 
-until = Waiter(DEADLINE, pause=0.5, tolerate=(OSError, LookupError, TypeError, commands.CommandFailed))
+until = Waiter(DEADLINE, pause=1, tolerate=(OSError, HTTPException, RequestFailed, LookupError, TypeError, commands.CommandFailed))
+
+
+@cache
+def api(kubeconfig: str) -> Api:
+    return Api.from_kubeconfig(kubeconfig, timeout=60, strict=False)
+
+
+def get(reference: str) -> Any:
+    """Polling with kubectl would take more CPU than the backups."""
+    kind, name = reference.split("/")
+    collections = {"node": "nodes", "pv": "persistentvolumes", "pvc": "namespaces/default/persistentvolumeclaims"}
+    collection = collections.get(kind, f"namespaces/default/{kind}s")
+    return api(Path(os.environ["KUBECONFIG"]).read_text()).call("GET", f"/api/v1/{collection}/{name}")
+
+
+def condition(reference: str, kind: str) -> dict[str, str]:
+    return next((found for found in get(reference)["status"]["conditions"] if found["type"] == kind), {})
 
 
 def private(name: str, text: str) -> None:
@@ -34,7 +54,8 @@ def add_key() -> None:
 
 
 class Cluster:
-    def __init__(self, program: str, proxy: bucket.Proxy) -> None:
+    def __init__(self, program: str, proxy: bucket.Proxy, images: list[str]) -> None:
+        self.images = images
         self.program = program
         self.proxy = proxy
         self.members: dict[str, subprocess.Popen[bytes]] = {}
@@ -82,8 +103,8 @@ class Cluster:
 
         machine = self.nodes[name]
         join = ["--join", f"{ROUTER}:6443", "--token", self.quorate("token", "create").strip()]
-        postgres = f"--image-archives={os.environ['LAN_IMAGES']}/postgres.tar"
-        machine.spawn("node", *join, *machine.common_flags(), postgres, f"--node-address={machine.addresses[0]}", "--kubelet-paths=false")
+        images = [f"--image-archives={os.environ['LAN_IMAGES']}/{image}.tar" for image in self.images]
+        machine.spawn("node", *join, *machine.common_flags(), *images, f"--node-address={machine.addresses[0]}", "--kubelet-paths=false")
         until(f"{name} is Ready", lambda: condition(f"node/{name}", "Ready")["status"] == "True")
 
     def destroy(self) -> None:
