@@ -52,6 +52,8 @@ until = Waiter(DEADLINE)
 class Rig:
     ca = "/var/lib/member/pki/ca.crt"
     kubelet_kubeconfig = WORK / "kubeconfig"
+    #: Further flags that both agents know.
+    agent_flags = ()
 
     def __init__(self, side, logs):
         self.side, self.logs, self.processes = side, Path(logs), []
@@ -101,13 +103,13 @@ class Rig:
         return self.processes[-1]
 
     def start_control_plane(self, quorate):
-        self.start("member", quorate, "up", "--name=member", "--runtime=none", f"--listen={ADDRESS}:6443",
-                   "--data-dir=/var/lib/member", f"--kubeconfig={WORK}/kubeconfig", "--without=routes")
+        self.member = self.start("member", quorate, "up", "--name=member", "--runtime=none", f"--listen={ADDRESS}:6443",
+                                 "--data-dir=/var/lib/member", f"--kubeconfig={WORK}/kubeconfig", "--without=routes")
 
     def start_node(self, quorate):
         return self.start("node", quorate, "node", "--name=one", f"--join={ADDRESS}:6443", "--data-dir=/var/lib/node",
                           "--token", sh(quorate, "token", "create").strip(), f"--containerd-address={SOCKET}",
-                          "--cgroup-root", os.environ["CGROUP"], "--endpoint-drain-delay=0s", "--eviction-hard=")
+                          "--cgroup-root", os.environ["CGROUP"], "--endpoint-drain-delay=0s", "--eviction-hard=", *self.agent_flags)
 
     def start_kubelet(self):
         for setting, value in KERNEL.items():
@@ -134,7 +136,7 @@ class Rig:
         }))
         return self.start("node", os.environ["KUBELET"], f"--config={WORK}/kubelet.json",
                           f"--kubeconfig={self.kubelet_kubeconfig}",
-                          "--hostname-override=one", f"--node-ip={ADDRESS}", "--protect-kernel-defaults")
+                          "--hostname-override=one", f"--node-ip={ADDRESS}", "--protect-kernel-defaults", *self.agent_flags)
 
     def node_answers(self):
         for request in sh("kubectl", "get", "csr", "-o", "name").split():
