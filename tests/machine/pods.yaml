@@ -3,7 +3,8 @@ kind: Service
 metadata: {name: web}
 spec:
   selector: {app: web}
-  ports: [{port: 80}]
+  type: NodePort
+  ports: [{port: 80, nodePort: 30080}]
 ---
 apiVersion: v1
 kind: Pod
