@@ -31,9 +31,9 @@ define steps
 $(call cargo,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/$@.json
 QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/$@.json $(2)
 endef
-PEER_TIERS = vet peer-servers peer-clients peer-node peer-federation
+PEER_TIERS = vet peer-servers peer-clients peer-node peer-metallb peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -209,6 +209,11 @@ scenarios: root build ## The scenarios of examples/chaos/, with reports in the t
 	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \
 	  --binary $(or $(UPGRADE_FROM),$(BUILT)/quorate) --upgrade-to $(BUILT)/quorate
 
+zone-survival: root build ## Traefik, a web tier and PostgreSQL under Patroni lose the primary's zone (needs micromamba)
+	images/build $(IMAGES) patroni traefik
+	mkdir -p $(TARGET)/scenarios
+	$(BUILT)/quorate-chaos scenario examples/chaos/$@.yaml --report $(TARGET)/scenarios/$@.html
+
 scenarios-long: root programs ## Every other fault of scenarios, interrupted runs, and --kubeconfig
 	python3 -B tests/chaos/long.py $(QUICK)
 	unshare --net python3 -B tests/chaos/rehearsal.py $(QUICK)
@@ -237,14 +242,14 @@ test-upgrade: root programs ## Data directories, a snapshot and three running me
 test-backup: root programs ## Backups in a real S3 server: its faults, bad input, all members destroyed; CASES='A B' picks some (needs micromamba)
 	tests/backup/run $(QUICK)/quorate $(CASES)
 
-test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
+test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld, restarts and shutdowns; CASES='A B' picks some
 	tests/machine/run $(TARGET)/dist/quorate_*_amd64.deb $(CASES)
 
 test-arm64: root ## Cross-build for arm64 (compiles everything again), and run the control plane with a simulated node under qemu-user
 	$(MAKE) dist ARCH=arm64
 	tests/arm64 $(TARGET)/dist/quorate-*-linux-arm64.tar.gz
 
-test-network failover bench-dns: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+test-network failover bench-dns peer-metallb zone-survival: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, policies on another plugin, --virtual-ip, and witnesses of a dead node (needs kubectl)
 	images/build $(IMAGES)
 	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
@@ -285,8 +290,13 @@ peer-node: root build ## Of these: the same pods on the kubelet and on our node;
 	tests/node/run devices $(BUILT)/quorate
 	tests/node/run outage $(BUILT)/quorate
 	tests/node/run differential $(BUILT)/quorate
+	tests/node/run differential_outage $(BUILT)/quorate
 	tests/node/run migration $(BUILT)/quorate
 	tests/node/run monitoring $(BUILT)/quorate
+
+peer-metallb: root build ## Of these: MetalLB moves a Service's address between the nodes of a LAN (needs kubectl)
+	images/build $(IMAGES)
+	python3 -B tests/network/metallb.py $(BUILT)/quorate $(IMAGES) "$$(tests/peers/metallb/build)"
 
 peer-federation: root dns-tools build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite (needs unbound and dig)
 	$(TEST_OPTIMISED) --test federation -- --include-ignored --peers
