@@ -17,7 +17,7 @@ ANNOTATION = "network.quorate.io/reverse-tunnel"
 TUNNELS = "/apis/network.quorate.io/v1/nodetunnels"
 PRIVATE = "192.168.7.2"
 #: Many times the window of a stream.
-TEXT = "".join(f"{line}\n" for line in range(1, 200_001))
+TEXT = "".join(f"{line:4000}\n" for line in range(1, 301))
 
 
 def behind_nat(quorate: str) -> tuple[Machine, Machine]:
@@ -51,7 +51,7 @@ def is_announced(name: str) -> bool:
 
 def await_logs(what: str, members: list[Member]) -> None:
     began = time.monotonic()
-    eventually(what, lambda: all(kubectl(member.flag(), "logs", "--tail=1", "web") == "200000\n" for member in members))
+    eventually(what, lambda: all(kubectl(member.flag(), "logs", "--tail=1", "web").strip() == "300" for member in members))
     print(f"that took {time.monotonic() - began:.1f} s")
 
 
@@ -144,7 +144,7 @@ def main(programs: list[str]) -> None:
     Machine(6, programs[0]).spawn("node", "--name=direct", "--data-dir=direct", "--runtime=simulated", f"--join={API}", f"--token={token}")
     node.start()
     overrides = json.dumps({"spec": {"nodeName": node.name}})
-    kubectl("run", "web", "--image=busybox:1", f"--overrides={overrides}", "--command", "--", "sh", "-c", "seq 200000; exec httpd -f -p 8000 -h /etc")
+    kubectl("run", "web", "--image=busybox:1", f"--overrides={overrides}", "--command", "--", "sh", "-c", r"printf '%4000d\n' $(seq 300); exec httpd -f -p 8000 -h /etc")
 
     if len(programs) > 1:
         upgrade(members, node)
