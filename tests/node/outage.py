@@ -256,6 +256,16 @@ def shutdown(machine: Machine) -> None:
     assert len(pods_on("one") & before) == 2 and field("pod/bare", ".status.phase") == "Running"
 
 
+def shutdown_without_api(machine: Machine) -> None:
+    """The agent waits for its pods to stop, and not for the rest of the grace period."""
+    machine.node(shutdown_grace_period="10m")
+    pod("web", server("web"))
+    await_ready("web")
+    kill_member(machine)
+    stop(machine.agent)
+    assert not pid("web")
+
+
 def logind(machine: Machine) -> None:
     """With the machine's containerd and --keep-pods, pods stop for a shutdown alone, and return if it is cancelled."""
     def await_locks(count: int) -> None:
@@ -388,7 +398,8 @@ def node_settings(machine: Machine) -> None:
     await_field("pod/other", ".status.reason", "SysctlForbidden")
 
 
-CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods, shutdown, logind, static_pods, node_settings)}
+CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods,
+                                          shutdown, shutdown_without_api, logind, static_pods, node_settings)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

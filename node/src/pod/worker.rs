@@ -60,6 +60,8 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(300);
 const REFRESH_RETRY: Duration = Duration::from_secs(10);
 /// What a pod has on the disk is looked at this often, if there is a limit to it.
 const MEASURE_PERIOD: Duration = Duration::from_secs(10);
+/// How long a shutdown waits for the API to take the status of a pod that has stopped.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETE_RETRY: Duration = Duration::from_secs(2);
 /// A name that the runtime still holds for an attempt that was cut off is waited for this often, then passed over.
 const RESERVED_TRIES: u32 = 3;
@@ -156,6 +158,7 @@ struct Worker {
     report_failures: u32,
     /// The end of the last Retry-After, before which no status is written.
     throttled_until: Option<Instant>,
+    last_report_deadline: Option<Timestamp>,
     /// Until the first status is written: when it is due.
     first_report: report::FirstReport,
     /// See [`Shared::fleet_turns`].
@@ -214,6 +217,7 @@ impl Worker {
             drift: Drift::of(&pod),
             report_failures: 0,
             throttled_until: None,
+            last_report_deadline: None,
             first_report: report::FirstReport::default(),
             turn: None,
             resize: Resize::of(&pod),
@@ -318,8 +322,14 @@ impl Worker {
         self.tell(&pod, &shown);
         let reported = self.report(&desired, shown).await;
         self.turn.take_if(|_| reported.is_ok() || self.report_failures >= FAILURES_IN_TURN);
+        if desired.leave.is_some() && nothing_to_do && self.is_at_rest(course, observed) {
+            let deadline = *self.last_report_deadline.get_or_insert(after(now, LAST_REPORT_TIMEOUT));
+            if reported.is_ok() || deadline <= self.now() {
+                return None;
+            }
+            wake_at = earliest(wake_at, Some(deadline));
+        }
         match reported {
-            Ok(()) if desired.leave.is_some() && nothing_to_do && self.is_at_rest(course, observed) => return None,
             Ok(()) => {
                 for action in last {
                     self.begin(action, at.clone(), now);
