@@ -309,7 +309,7 @@ def recover(cluster: Cluster) -> None:
     run("ip", "link", "set", "n1", "down")
     assert "out-of-service" in attempt(cluster.program, "volume", "recover", "data", "--yes").stderr
     until("n1 is not ready", lambda: condition("node/n1", "Ready")["status"] != "True")
-    kubectl("taint", "node/n1", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
+    kubectl("taint", "node", "n1", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
     began = time.monotonic()
     print(cluster.quorate("volume", "recover", "data", "--yes"), end="")
     await_database("a lost node's claim", began, "saved")
@@ -317,7 +317,7 @@ def recover(cluster: Cluster) -> None:
 
     stored = bucket.objects(claim.folder())
     kubectl("annotate", "node/n1", f"{PREFIX}/backups-due={claim.volume}")
-    kubectl("taint", "node/n1", "node.kubernetes.io/out-of-service-")
+    kubectl("taint", "node", "n1", "node.kubernetes.io/out-of-service-")
     run("ip", "link", "set", "n1", "up")
     until("n1 stops its pod", lambda: not old_postgres.exists())
     until("its copy is listed", lambda: "outdated" in cluster.quorate("volume", "list"))
