@@ -18,7 +18,17 @@ from pathlib import Path
 import bucket
 from harness.commands import attempt, run
 from lan import kubectl, lan
-from volumes_cluster import PREFIX, Claim, Cluster, add_key, condition, get, schedule, until, workload
+from volumes_cluster import (
+    PREFIX,
+    Claim,
+    Cluster,
+    add_key,
+    condition,
+    get,
+    schedule,
+    until,
+    workload,
+)
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/volume-backups.md"
 MEGABYTES = int(os.environ.get("MEGABYTES", "15"))
