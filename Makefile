@@ -253,7 +253,7 @@ test-network failover bench-dns peer-metallb zone-survival: IMAGES = "$${QUORATE
 test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, policies on another plugin, --virtual-ip, and witnesses of a dead node (needs kubectl)
 	images/build $(IMAGES)
 	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
-	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip witnesses dns outage partial_faults; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
+	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip witnesses dns outage nat reboot long_outage partial_faults; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
 
 test-tutorial: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 test-tutorial: root programs ## Follow docs/tutorial.md command by command, and compare the output (needs kubectl)
