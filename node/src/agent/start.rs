@@ -55,10 +55,7 @@ pub(super) async fn start(
     let config = Arc::new(settings.node.clone());
     let events = Recorder::start(&config.name, client.clone(), &env, &scopes.node);
     let mut objects = Objects::start(client.clone(), &scopes.node);
-    let resources = NodeResources::measure(&config, settings.fleet.reserved()).await?;
-    resources.check().map_err(AgentError::Part)?;
-    let rest = resources.allocatable();
-    let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
+    let (resources, node) = measure(&settings).await?;
     let own_node = crate::own_node::follow(&config.name, &client, &scopes.node);
     let persistent = Persistent::start(&config, &objects, own_node.clone(), &events, &env, &scopes.node).await;
     crate::volume_backup::start(&persistent, &own_node, &client, &env, &scopes.node);
@@ -146,6 +143,15 @@ pub(super) async fn start(
     try_join3(Box::pin(register), Box::pin(connect), Box::pin(run_pods)).await?;
     finish(&settings, &runner, own_node, network_ready_in, &scopes.node);
     Ok(())
+}
+
+async fn measure(settings: &AgentConfig) -> Result<(NodeResources, Allocatable), AgentError> {
+    let resources = NodeResources::measure(&settings.node, settings.fleet.reserved()).await?;
+    resources.check().map_err(AgentError::Part)?;
+
+    let rest = resources.allocatable();
+    let allocatable = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
+    Ok((resources, allocatable))
 }
 
 fn finish(settings: &AgentConfig, runner: &PodRunner, node: OwnNode, ready: watch::Sender<bool>, scope: &Scope) {
