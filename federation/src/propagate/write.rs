@@ -336,12 +336,10 @@ async fn send(
 }
 
 /// The pointer of the replicas, if an autoscaler in the member sets them. A HorizontalPodAutoscaler does not scale up
-/// from zero, so a zero stays only if another controller has set it, as an event-driven autoscaler does.
+/// from zero, so the hub keeps the field while the zero is its own. One that is set through `scale` has no manager.
 async fn autoscaled_field<'a>(link: &Link, task: &'a Task, body: &Value) -> Result<Option<&'a str>, Error> {
     let (Some(pointer), Some(copy)) = (task.kind.replicas.as_deref(), &task.copy) else { return Ok(None) };
-    let is_by_controller =
-        !copy.owns_replicas && copy.replicas_manager.as_ref().is_some_and(|it| !it.starts_with("kubectl"));
-    let Some(replicas) = copy.replicas.filter(|replicas| *replicas > 0 || is_by_controller) else { return Ok(None) };
+    let Some(replicas) = copy.replicas.filter(|replicas| *replicas > 0 || !copy.owns_replicas) else { return Ok(None) };
     if !task.autoscaled && copy.replicas_manager.is_some() && body.pointer(pointer) != Some(&json!(replicas)) {
         // A new autoscaler's first write can arrive before the autoscaler itself does.
         return match link.rest.list(&AUTOSCALERS, &task.key.namespace, "").await {

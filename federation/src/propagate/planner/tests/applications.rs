@@ -333,13 +333,13 @@ async fn the_quota_for_one_claim_goes_to_the_cluster_that_mounts_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_members_autoscaler_may_scale_to_zero_but_a_user_there_may_not() {
+async fn an_autoscaled_copy_stays_at_zero_unless_the_hub_has_set_that() {
     let mut lab = shop(only("eu")).await;
     let target = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}});
     lab.eu.patch("horizontalpodautoscalers", "shop", "web", &json!({ "spec": target }));
 
-    for (manager, expected) in [("kubectl", 6), ("keda", 0)] {
-        let fields = json!([{"manager": manager, "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
+    let own = json!([{"manager": "quorate-federation", "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
+    for (fields, expected) in [(own, 6), (json!([]), 0)] {
         lab.eu.patch(
             "deployments",
             "shop",
