@@ -54,6 +54,11 @@ impl PodPath {
 
     /// The pod to probe in every round: `previous`, for as long as it qualifies.
     fn sentinel(&self, previous: Option<IpAddr>) -> Option<IpAddr> {
+        // Isolated pods cannot refute its silence, so the failure of the only open pod would cost them their traffic.
+        if self.pods.get(1).is_some_and(|second| second.may_be_isolated) {
+            return None;
+        }
+
         let open = self.pods.iter().filter(|pod| !pod.may_be_isolated).map(|pod| pod.address);
         open.min_by_key(|address| Some(*address) != previous)
     }
@@ -165,6 +170,8 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     fn answered(by: &str) -> Answers {
@@ -193,6 +200,25 @@ mod tests {
         assert!(!is_avoided(healthy, round("node forwarding pod", 1, false)));
         assert!(!is_avoided(healthy, round("node forwarding", 2, false)), "it may have a firewall of its own");
         assert!(!is_avoided(healthy, answered("node forwarding")), "a policy may isolate it");
+    }
+
+    #[test]
+    fn the_only_open_pod_among_isolated_ones_is_no_sentinel() {
+        let has_sentinel = |isolation: &[bool]| {
+            let pod =
+                |(byte, &may_be_isolated)| PeerPod { may_be_isolated, address: Ipv4Addr::new(10, 0, 0, byte).into() };
+            let path = PodPath::new(
+                IpAddr::from([10, 0, 1, 0]),
+                "10.0.0.0/24".parse().unwrap(),
+                (1..).zip(isolation).map(pod),
+            );
+            path.unwrap().sentinel(None).is_some()
+        };
+
+        assert!(has_sentinel(&[false]));
+        assert!(has_sentinel(&[false, false, true]));
+        assert!(!has_sentinel(&[false, true]));
+        assert!(!has_sentinel(&[true]));
     }
 
     #[test]
