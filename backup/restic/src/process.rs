@@ -87,6 +87,9 @@ impl Restic<'_> {
 
     /// Downloads, decrypts and checks every file of a snapshot, and discards the result.
     pub async fn trial_restore(&self, snapshot: &str) -> Result<(), ResticError> {
+        // `dump` stops at an unreadable directory without an error. `ls` fails there, and leaves the directories in the cache.
+        self.run(command(Priority::Background).args(["ls", "--no-lock", snapshot]).stdout(Stdio::null())).await?;
+
         let arguments = ["dump", "--no-lock", snapshot, "/"];
         self.run(command(Priority::Background).args(arguments).stdout(Stdio::null())).await.map(drop)
     }
