@@ -12,6 +12,8 @@ use super::Check;
 
 /// Two of them fit into the processor's cache.
 const CHUNK_BYTES: usize = 128 << 10;
+/// The smallest hole that is kept.
+const BLOCK_BYTES: usize = 4 << 10;
 /// The kernel's limit for one value, and for the list of names.
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
@@ -22,7 +24,7 @@ pub(in crate::volumes) fn can_reflink(directory: &Path) -> io::Result<bool> {
     Ok(ioctl_ficlone(&target, &source).is_ok())
 }
 
-/// Without reflinks only the chunks that differ are written. That keeps holes, and does not wait for the disk's writeback.
+/// Without reflinks only the blocks that differ are written. That keeps holes, and does not wait for the disk's writeback.
 pub(super) fn copy_content(source: &File, length: u64, target: &File, check: Check<'_>) -> io::Result<()> {
     target.set_len(length)?;
     if ioctl_ficlone(target, source).is_ok() {
@@ -44,9 +46,25 @@ pub(super) fn copy_content(source: &File, length: u64, target: &File, check: Che
 
         target.read_exact_at(&mut found[..size], offset)?;
         if wanted[..size] != found[..size] {
-            target.write_all_at(&wanted[..size], offset)?;
+            write_differences(target, offset, &wanted[..size], &found[..size])?;
         }
         offset = next_data(source, target, offset + size as u64)?;
+    }
+    Ok(())
+}
+
+/// One write for each run of blocks that differ. Writing the whole chunk would fill the holes within it.
+fn write_differences(target: &File, offset: u64, wanted: &[u8], found: &[u8]) -> io::Result<()> {
+    let blocks = wanted.chunks(BLOCK_BYTES).zip(found.chunks(BLOCK_BYTES));
+    let differs: Vec<bool> = blocks.map(|(wanted, found)| wanted != found).collect();
+
+    let mut start = 0;
+    for run in differs.chunk_by(|left, right| left == right) {
+        let end = wanted.len().min(start + run.len() * BLOCK_BYTES);
+        if run[0] {
+            target.write_all_at(&wanted[start..end], offset + start as u64)?;
+        }
+        start = end;
     }
     Ok(())
 }

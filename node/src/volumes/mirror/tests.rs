@@ -89,6 +89,24 @@ fn holes_stay_holes_and_a_new_hole_erases_the_data() {
 }
 
 #[test]
+fn small_holes_stay_holes() {
+    let write_every = |step: u64| {
+        move |source: &Path| {
+            let file = File::create(source.join("sparse")).unwrap();
+            for index in 0..64 {
+                file.write_all_at(&[1; 5000], index * step).unwrap();
+            }
+        }
+    };
+    let home = copied(write_every(128 << 10), write_every(64 << 10));
+
+    let source = home.path().join("source/sparse");
+    let target = home.path().join("target/sparse");
+    assert_eq!(fs::read(&target).unwrap(), fs::read(&source).unwrap());
+    assert!(target.metadata().unwrap().blocks() <= 2 * source.metadata().unwrap().blocks());
+}
+
+#[test]
 fn a_tree_that_is_too_deep_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let mut mirror = mirror_in(home.path());

@@ -22,6 +22,7 @@ const CLONE_RETRY_FACTOR: u32 = 20;
 const COSTLY_RETRY_MAX: Duration = Duration::from_mins(10);
 /// A node restores one backup at a time, so that no two count on the same free space.
 const RESTORE_LOCK: &str = "restore/all";
+const SPACE_POLL: Duration = Duration::from_millis(500);
 const ERROR_CHARS_MAX: usize = 600;
 
 /// The requests that are being worked on, by volume. A task cancels its own token when it is done.
@@ -139,9 +140,23 @@ impl Persistent {
         let space = self.space();
         let spare = self.on_disk(name, move |_| space.spare_bytes()).await?;
 
-        let restored = quorate_restic::restore(&self.api, name, scratch.path(), spare).await;
+        let restored = tokio::select! {
+            restored = quorate_restic::restore(&self.api, name, scratch.path(), spare) => restored,
+            () = self.await_shortage(name) => Err("the node ran short of disk space; free some".to_owned()),
+        };
         let restored = restored.map_err(|cause| PersistentError::Restore { path, cause })?;
         self.install(id, restored).await.map(|()| Outcome::Restored)
+    }
+
+    /// A backup's size is a lower bound: restic fills small holes, and pods write to the same disk meanwhile.
+    async fn await_shortage(&self, name: &str) {
+        loop {
+            self.env.clock.sleep(SPACE_POLL).await;
+            let space = self.space();
+            if self.on_disk(name, move |_| Ok(space.is_short())).await.unwrap_or(false) {
+                return;
+            }
+        }
     }
 
     async fn install(&self, id: VolumeId, data: PathBuf) -> Result<(), PersistentError> {
