@@ -58,6 +58,12 @@ pub(super) fn list(root: &Path) -> io::Result<(Entries, BTreeSet<VolumeId>)> {
 
 pub(super) fn put(root: &Path, id: &VolumeId, volume: &Path, entry: TrashEntry) -> io::Result<()> {
     durable::create_dir_all(&root.join(TRASH), Access::Private)?;
+
+    // A restore of the store repeats a generation, and only a user may purge its outdated copy.
+    if let Some(outdated) = get(root, id)?.filter(|entry| entry.expires.is_none()) {
+        let next = VolumeId { generation: id.generation.wrapping_add(1), ..id.clone() };
+        put(root, &next, &directory(root, id), outdated)?;
+    }
     purge(root, id)?;
 
     let entry = TrashEntry { bytes: disk_bytes(volume), ..entry };
@@ -119,6 +125,26 @@ mod tests {
 
         fs::write(description(root, &id), b"\xff").unwrap();
         assert_eq!(list(root).unwrap(), ([(id, TrashEntry::default())].into(), BTreeSet::new()));
+    }
+
+    #[test]
+    fn a_repeated_generation_displaces_no_outdated_copy() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let id = VolumeId { name: "a".to_owned(), generation: 0 };
+        let volume = root.join("volumes/a");
+
+        for (data, expires) in [("first", None), ("second", None), ("deleted", Some(Timestamp::UNIX_EPOCH))] {
+            fs::create_dir_all(&volume).unwrap();
+            fs::write(volume.join("data"), data).unwrap();
+            put(root, &id, &volume, TrashEntry { expires, ..TrashEntry::default() }).unwrap();
+        }
+
+        let (entries, remains) = list(root).unwrap();
+        let kept = entries.keys().map(|id| fs::read_to_string(directory(root, id).join("data")).unwrap());
+        assert_eq!(kept.collect::<Vec<_>>(), ["deleted", "second", "first"]);
+        assert_eq!(expendable(&entries).len(), 1);
+        assert!(remains.is_empty());
     }
 
     #[test]
