@@ -350,7 +350,8 @@ def main() -> None:
         until("the S3 server", lambda: bucket.filer("PUT", "test/started", b"x" * 4096)[0] == 201)
         until("its S3 port", lambda: socket.create_connection(("127.0.0.1", bucket.S3_PORT))).close()
         try:
-            cases[os.environ["CASE"]](Cluster(program, bucket.Proxy()))
+            case = cases[os.environ["CASE"]]
+            case(Cluster(program, bucket.Proxy(), ["postgres"] if case is figure else []))
         except BaseException:
             print(attempt("kubectl", "--request-timeout=10s", "get", "pv,pvc,pods,events").stdout)
             raise
