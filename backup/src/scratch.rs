@@ -1,5 +1,5 @@
-//! Restores in a process of their own, at the lowest priority: a backup that crashes the restore or exhausts memory takes
-//! only that process with it. The job comes on standard input, keys included, and the answer goes to standard output.
+//! Restores in a process of their own: a backup that crashes the restore or exhausts memory takes only that process with
+//! it. The job comes on standard input, keys included, and the answer goes to standard output.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -140,10 +140,16 @@ impl Job {
 
 /// The scratch process.
 pub fn main() -> ExitCode {
-    yield_to_the_member();
+    raise_oom_score();
     let mut line = String::new();
     let read = std::io::stdin().lock().read_line(&mut line);
     let Some(job) = read.ok().and_then(|_| serde_json::from_str::<Job>(&line).ok()) else { return ExitCode::FAILURE };
+
+    // A user waits for a query, which would starve on a busy machine.
+    if job.query.is_none() {
+        lower_priority();
+    }
+
     // The pipe closes when the member dies, however it does.
     std::thread::spawn(|| {
         drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
@@ -158,11 +164,15 @@ pub fn main() -> ExitCode {
     printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// The lowest priority for CPU and disk, and the first to be killed when memory runs out. Threads inherit it.
+/// The lowest priority for CPU and disk. Later threads inherit it.
 #[expect(unsafe_code, reason = "nix has no wrapper for nice(2)")]
-fn yield_to_the_member() {
+fn lower_priority() {
     // SAFETY: it takes and returns an integer.
     unsafe { nix::libc::nice(19) };
+}
+
+/// Makes this process the first to be killed when memory runs out.
+fn raise_oom_score() {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
         tracing::debug!(%error, "the scratch process keeps its member's OOM score");
     }
