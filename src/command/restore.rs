@@ -87,7 +87,7 @@ pub(crate) fn run(flags: &Restore) -> anyhow::Result<()> {
             if !flags.yes {
                 confirm()?;
             }
-            report(&apply::run(&client, plan).await)?;
+            report(&apply::run(&client, plan).await, time)?;
         }
         ensure!(
             held == 0 || flags.dry_run,
@@ -106,14 +106,14 @@ pub(super) fn confirm() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn report(outcome: &apply::Outcome) -> anyhow::Result<()> {
+fn report(outcome: &apply::Outcome, time: Timestamp) -> anyhow::Result<()> {
     for line in outcome.notes.iter().chain(&outcome.failures) {
         command::print(&format!("{}\n", escape::line(line)))?;
     }
     command::print(&format!("objects restored: {}\n", outcome.restored))?;
     if !outcome.failures.is_empty() {
         bail!(
-            "steps that failed: {}; remove the causes above, and restore to the same time again",
+            "steps that failed: {}; remove the causes above, and restore again with --to-time {time}",
             outcome.failures.len()
         );
     }
