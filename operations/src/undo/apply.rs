@@ -1,5 +1,6 @@
 //! Carries out a plan. A step that fails stops only those that need it, and a second run does what is left.
 
+mod service;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,12 +41,9 @@ pub fn run(client: &Client, Plan { steps, mut uids, .. }: Plan) -> BoxFuture<'_,
                 match result {
                     Ok(None) => {}
                     Ok(Some(object)) => {
-                        if step.action == Action::Create
-                            && step.wanted.kind() == ("", "Service")
-                            && has_moved(step, &object)
-                        {
+                        if step.wanted.is_service() && service::has_moved(&step.body, &object) {
                             let note =
-                                format!("{}: its address or a node port was taken, so it has new ones", step.wanted);
+                                format!("{}: its address or a node port was taken, so it has another", step.wanted);
                             outcome.notes.push(note);
                         }
                         outcome.restored += usize::from(step.writes());
@@ -85,10 +83,6 @@ fn describe(error: &Error) -> String {
     }
 }
 
-fn has_moved(step: &Step, service: &Value) -> bool {
-    ["clusterIP", "ports"].iter().any(|key| step.body["spec"][key] != service["spec"][key])
-}
-
 async fn send(client: &Client, request: Request) -> Result<Value, Error> {
     client.attempt(&request.query("fieldManager", MANAGER)).await
 }
@@ -115,13 +109,15 @@ async fn create(client: &Client, step: &Step) -> Result<Value, Error> {
     let wanted = &step.wanted;
     let collection = wanted.resource.collection(wanted.namespace());
     let has_status = wanted.is_custom() && !step.body["status"].is_null();
-    let request = Request::post(&collection, &step.body);
 
-    match send(client, if has_status { request.query(RESTORE_STATUS, "true") } else { request }).await {
+    let created = if wanted.is_service() {
+        service::write(client, step.body.clone(), |body| Request::post(&collection, body)).await
+    } else {
+        let request = Request::post(&collection, &step.body);
+        send(client, if has_status { request.query(RESTORE_STATUS, "true") } else { request }).await
+    };
+    match created {
         Err(error) if error.is_conflict() && step.may_overwrite => update(client, step).await,
-        Err(error) if wanted.kind() == ("", "Service") && error.message().contains("already allocated") => {
-            send(client, Request::post(&collection, &body::unallocated(&step.body))).await
-        }
         Err(error) if has_status && error.is_refused() && error.message().contains("status") => {
             Err(conflict(format!("{}; --without-status creates it without its status", error.message())))
         }
@@ -151,7 +147,13 @@ async fn update(client: &Client, step: &Step) -> Result<Value, Error> {
             return Err(conflict("it has changed since the plan was made"));
         }
 
-        match send(client, Request::put(&path, &body::as_update(&step.wanted, &found, &step.kept))).await {
+        let body = body::as_update(&step.wanted, &found, &step.kept);
+        let updated = if step.wanted.is_service() {
+            service::write(client, body, |body| Request::put(&path, body)).await
+        } else {
+            send(client, Request::put(&path, &body)).await
+        };
+        match updated {
             Err(error) if error.is_conflict() && attempts < ATTEMPTS => attempts += 1,
             outcome => return outcome,
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_reflector::client::{items, text};
+use quorate_reflector::client::text;
 use serde_json::Value;
 
 use super::kinds::group_of;
@@ -88,25 +88,16 @@ pub(crate) fn as_update(wanted: &Wanted, found: &Value, kept: &[&str]) -> Value 
         ("", "Service") if wanted.object["spec"]["clusterIP"].is_string() => {
             copy(found, "/spec", "clusterIP");
             copy(found, "/spec", "clusterIPs");
+            // It is immutable for as long as the Service needs one.
+            if [found, &wanted.object].iter().all(|service| service["spec"]["healthCheckNodePort"].is_number()) {
+                copy(found, "/spec", "healthCheckNodePort");
+            }
         }
         ("", "Namespace") => match found["metadata"]["annotations"].get(ORIGIN) {
             Some(origin) => body["metadata"]["annotations"][ORIGIN] = origin.clone(),
             None => remove(&mut body, "/metadata/annotations", &[ORIGIN]),
         },
         _ => {}
-    }
-    body
-}
-
-/// A Service without the addresses and node ports that it had, since another one may have taken them.
-pub(crate) fn unallocated(service: &Value) -> Value {
-    let mut body = service.clone();
-    if body["spec"]["clusterIP"] != "None" {
-        remove(&mut body, "/spec", &["clusterIP", "clusterIPs"]);
-    }
-    remove(&mut body, "/spec", &["healthCheckNodePort"]);
-    for at in 0..items(service, "/spec/ports").len() {
-        remove(&mut body, &format!("/spec/ports/{at}"), &["nodePort"]);
     }
     body
 }

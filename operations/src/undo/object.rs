@@ -55,6 +55,10 @@ impl Wanted {
         self.kind() == ("", "PersistentVolumeClaim")
     }
 
+    pub(crate) fn is_service(&self) -> bool {
+        self.kind() == ("", "Service")
+    }
+
     pub(crate) fn is_stateful_set(&self) -> bool {
         self.kind() == ("apps", "StatefulSet")
     }

@@ -349,3 +349,12 @@ fn a_helm_release_is_rolled_back_once() {
     assert_eq!(written("pending-install", &[]), ["1 old failed"]);
     assert_eq!(facts(&[record(1, "old", "deployed")], &[upgraded.with("data.release", "?")]).plan().held(), 1);
 }
+
+#[test]
+fn a_service_keeps_its_immutable_health_check_port() {
+    let former =
+        object("v1", "Service", "lb", json!({"spec": {"clusterIP": "10.96.0.9", "healthCheckNodePort": 30500}}));
+    let today = former.with("spec.healthCheckNodePort", 31400);
+
+    assert!(!facts(&[former], &[today]).plan().has_changes());
+}
