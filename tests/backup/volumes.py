@@ -47,7 +47,7 @@ def fill(root: Path) -> None:
     (root / "loop").symlink_to("loop")
     os.mkfifo(root / "fifo")
     os.mknod(root / "socket", stat.S_IFSOCK | 0o600)
-    os.setxattr(root / "text", "user.kind", b"note")
+    os.setxattr(root / "text", "user.not=for-tar", b"note")
     run("truncate", "--size=20M", root / "sparse")
     os.chown(root, 70, 71)
     root.chmod(0o2750)

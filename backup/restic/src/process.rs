@@ -90,7 +90,15 @@ impl Restic<'_> {
         // `dump` stops at an unreadable directory without an error. `ls` fails there, and leaves the directories in the cache.
         self.run(command(Priority::Background).args(["ls", "--no-lock", snapshot]).stdout(Stdio::null())).await?;
 
-        let arguments = ["dump", "--no-lock", snapshot, "/"];
+        match self.dump(snapshot, "tar").await {
+            // tar cannot name every extended attribute. zip leaves them out, but spends time on compression.
+            Err(ResticError::Failed(cause)) if cause.contains("archive/tar") => self.dump(snapshot, "zip").await,
+            outcome => outcome,
+        }
+    }
+
+    async fn dump(&self, snapshot: &str, format: &str) -> Result<(), ResticError> {
+        let arguments = ["dump", "--no-lock", snapshot, "/", "--archive", format];
         self.run(command(Priority::Background).args(arguments).stdout(Stdio::null())).await.map(drop)
     }
 
