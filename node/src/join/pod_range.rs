@@ -26,6 +26,8 @@ impl Membership {
                 // New certificates come with a range that is reserved for the node.
                 if let Err(error) = renewal::renew(&membership, &env).await {
                     tracing::warn!(%error, "the node gets no new pod range; restart it with a new --token and the same data directory");
+                    // The refusal may be reported only once.
+                    refused.notify_one();
                 }
                 if let Some(range) = membership.network().pod_cidr.filter(|range| Some(*range) != old) {
                     tracing::warn!(%range, "the node's pod range was taken; restarting with a new one and the same volumes");
