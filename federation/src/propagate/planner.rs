@@ -261,7 +261,8 @@ impl Planner {
 
     pub(super) async fn run(&mut self, autoscaled: Autoscaled, fetch: Fetch) {
         (self.autoscaled, self.fetch) = (autoscaled, fetch);
-        let (hub, mut members) = (Arc::clone(&self.inputs.hub), self.inputs.members.subscribe());
+        let hub = Arc::clone(&self.inputs.hub);
+        let mut members = self.inputs.members.subscribe();
         let clock = &hub.rest.env().clock;
         self.synchronize().await;
         let started = clock.now();

@@ -165,7 +165,8 @@ async fn update(client: &Client, step: &Step) -> Result<Value, Error> {
 async fn link(client: &Client, step: &Step, object: &Value, uids: &BTreeMap<String, String>) -> Result<(), Error> {
     let managers = items(&step.wanted.object, "/metadata/managedFields");
     let has_applier = step.action != Action::Keep && managers.iter().any(|entry| entry["operation"] == "Apply");
-    let (former, path) = (body::relinked(&step.wanted.object, uids), step.wanted.path());
+    let former = body::relinked(&step.wanted.object, uids);
+    let path = step.wanted.path();
     let (mut object, mut attempts) = (object.clone(), 1);
     loop {
         let is_replaced =

@@ -20,7 +20,8 @@ pub(crate) struct Wanted {
 
 impl fmt::Display for Wanted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, group) = (self.resource.kind.to_ascii_lowercase(), self.resource.group());
+        let kind = self.resource.kind.to_ascii_lowercase();
+        let group = self.resource.group();
         write!(f, "{kind}{}{group}/{}", if group.is_empty() { "" } else { "." }, escape::line(self.name()))
     }
 }

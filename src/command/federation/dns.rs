@@ -33,7 +33,8 @@ pub(super) fn run(flags: &Dns) -> anyhow::Result<()> {
     let levels = logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
-        let (scope, member) = (Scope::root("dns"), api_client(member.client()?, Env::real()));
+        let scope = Scope::root("dns");
+        let member = api_client(member.client()?, Env::real());
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             Err(error) = services::serve_names(member, flags.listen, scope.clone()) => Err(anyhow!(

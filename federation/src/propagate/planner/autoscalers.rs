@@ -54,7 +54,8 @@ impl Inputs {
     /// The clusters that have pods of a workload, or should have. An unreachable one has no client.
     fn hosts(&self, workload: &ObjectKey) -> Vec<(String, Option<kube::Client>)> {
         let hosts = self.peers.iter().filter_map(|(name, peer)| {
-            let (copies, is_reachable) = (peer.link.copies.lock(), peer.member.is_reachable());
+            let copies = peer.link.copies.lock();
+            let is_reachable = peer.member.is_reachable();
             let entry = copies.entries.get(workload)?;
             let is_wanted = entry.target().is_some_and(|target| target.replicas != Some(0));
             (is_wanted || is_reachable && (entry.target().is_some() || entry.copy.is_some()))
@@ -88,7 +89,8 @@ impl Planner {
 
     fn scale(&mut self, workload: ObjectKey, replicas: u32) {
         let Some(stored) = self.inputs.store.get(&workload) else { return };
-        let (rest, path) = (self.inputs.hub.rest.clone(), format!("{}/scale", stored.template.kind.path(&workload)));
+        let rest = self.inputs.hub.rest.clone();
+        let path = format!("{}/scale", stored.template.kind.path(&workload));
         let patch = json!({"metadata": {"resourceVersion": stored.resource_version}, "spec": {"replicas": replicas}});
         self.outbox
             .push(Slot::Scale(workload), async move { settle(&rest, rest.patch(&path, &patch).await).await }.boxed());

@@ -223,7 +223,8 @@ impl Planner {
         let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.inputs.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
         scope.spawn_until_cancelled("propagate", worker::run(Arc::clone(&link), receiver));
-        let (strain, nodes_changed) = (Arc::default(), self.inputs.now());
+        let strain = Arc::default();
+        let nodes_changed = self.inputs.now();
         Peer { link, member: member.clone(), strain, nodes_changed, reachable, complete: false, is_read: false, scope }
     }
 
@@ -232,7 +233,8 @@ impl Planner {
         let metadata = &member.cluster.metadata;
         let others: Vec<_> = metadata.finalizers.iter().filter(|name| *name != COPIES_FINALIZER).collect();
         let patch = json!({ "metadata": { "resourceVersion": metadata.resource_version, "finalizers": others } });
-        let (rest, path) = (self.inputs.hub.rest.clone(), CLUSTERS.path("", &metadata.name));
+        let rest = self.inputs.hub.rest.clone();
+        let path = CLUSTERS.path("", &metadata.name);
         let write = async move { rest.patch(&path, &patch).await.map_or_else(Written::Failed, |_| Written::Done) };
         self.outbox.push(Slot::Cluster(metadata.name.clone()), write.boxed());
     }

@@ -144,7 +144,8 @@ impl Unit {
 
 impl Inputs {
     fn sites(&self, strategy: &Strategy, policy: &Policy, record: &Record) -> Vec<Site<'_>> {
-        let (spec, is_everywhere) = (&policy.spec, policy.spec.count().is_none());
+        let spec = &policy.spec;
+        let is_everywhere = policy.spec.count().is_none();
         let is_displaced = |cluster: &Candidate| {
             let has_left = record.displaced.contains(&cluster.name)
                 || record.rollout.as_ref().is_some_and(|progress| progress.drained.contains(&cluster.name));

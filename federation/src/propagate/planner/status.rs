@@ -186,7 +186,8 @@ impl Planner {
         let status = {
             let locked: Vec<_> =
                 self.inputs.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
-            let (mut parts, mut unplaced) = (Vec::new(), 0);
+            let mut parts = Vec::new();
+            let mut unplaced = 0;
             for (name, peer, copies) in &locked {
                 let Some(entry) = copies.entries.get(&key) else { continue };
                 let Some(target) = entry.target() else { continue };
@@ -212,7 +213,8 @@ impl Planner {
         }
         let changes = diff(&stored.status, &status);
         let patch = json!({ "metadata": { "resourceVersion": stored.resource_version }, "status": changes });
-        let (rest, path) = (self.inputs.hub.rest.clone(), format!("{}/status", template.kind.path(&key)));
+        let rest = self.inputs.hub.rest.clone();
+        let path = format!("{}/status", template.kind.path(&key));
         let write = async move {
             let result = async {
                 if let Some((replica_set, ready)) = summary_replica_set(&template, &status) {

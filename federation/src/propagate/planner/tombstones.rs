@@ -74,7 +74,8 @@ impl Planner {
                     continue;
                 }
             };
-            let (rest, slot) = (self.inputs.hub.rest.clone(), Slot::Tombstone(uid.clone()));
+            let rest = self.inputs.hub.rest.clone();
+            let slot = Slot::Tombstone(uid.clone());
             self.persisted.chores.insert(uid.clone(), chore);
             let write = async move {
                 let result = match chore {
@@ -118,7 +119,8 @@ impl Planner {
         for (name, _) in self.inputs.policies.safeguards.iter().filter(|(name, it)| it.is_blocked && is_recorded(name))
         {
             let Some(policy) = self.inputs.policies.parsed.get(name) else { continue };
-            let (rest, uid) = (self.inputs.hub.rest.clone(), policy.uid.clone());
+            let rest = self.inputs.hub.rest.clone();
+            let uid = policy.uid.clone();
             let path = name.resource().path(&name.namespace, &name.name);
             let write = async move { settle(&rest, deletion::unblock(&rest, &path, &uid).await).await };
             self.outbox.push(Slot::Policy(name.clone()), write.boxed());

@@ -36,7 +36,8 @@ impl Inputs {
     fn step(&self, template: &Template, unit: &Unit, record: &Record, starved: &str) -> Option<Limits> {
         let shares = shares::of(template, record, &unit.behaviour);
         let loads = record.clusters.iter().zip(shares).filter_map(|(assignment, (cluster, share))| {
-            let (peer, share) = (self.peers.get(cluster)?, share?);
+            let peer = self.peers.get(cluster)?;
+            let share = share?;
             let copies = peer.link.copies.lock();
             let copy =
                 copies.entries.get(&template.key).filter(|entry| entry.is_applied()).and_then(|it| it.copy.as_ref());
@@ -58,7 +59,9 @@ impl Inputs {
 impl Planner {
     /// Takes at most one step for each workload and cluster in each `moveUnschedulableAfter`.
     pub(super) fn check_unschedulable(&mut self) {
-        let (now, mut starved, mut steps) = (self.inputs.now(), BTreeMap::new(), Vec::new());
+        let now = self.inputs.now();
+        let mut starved = BTreeMap::new();
+        let mut steps = Vec::new();
         let namespaces: BTreeSet<_> =
             self.inputs.peers.values().flat_map(|peer| peer.strain.unschedulable.keys()).collect();
         for template in namespaces.into_iter().flat_map(|namespace| self.inputs.store.templates(namespace)) {

@@ -91,7 +91,8 @@ impl Planner {
                 if webhooks != items(&object, "/webhooks") {
                     let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
                     let patch = json!({"metadata": metadata, "webhooks": webhooks});
-                    let (rest, path) = (self.inputs.hub.rest.clone(), resource.path("", &key.name));
+                    let rest = self.inputs.hub.rest.clone();
+                    let path = resource.path("", &key.name);
                     let write = async move { settle(&rest, rest.patch(&path, &patch).await).await };
                     self.outbox.push(Slot::Webhooks(key), write.boxed());
                 }
