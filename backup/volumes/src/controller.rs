@@ -100,7 +100,7 @@ impl Controller<'_> {
                 Ok(Event::InitApply(object)) => drop(listed.insert(key(&object), read(&object))),
                 Ok(Event::InitDone) => *cache.lock() = Some(std::mem::take(&mut listed)),
                 Ok(Event::Apply(object)) => {
-                    drop(cache.lock().get_or_insert_default().insert(key(&object), read(&object)))
+                    drop(cache.lock().get_or_insert_default().insert(key(&object), read(&object)));
                 }
                 Ok(Event::Delete(object)) => drop(cache.lock().get_or_insert_default().remove(&key(&object))),
                 Err(error) => {

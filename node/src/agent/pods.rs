@@ -114,7 +114,7 @@ async fn take_over(cached: Vec<Arc<Pod>>, runner: &PodRunner, shared: &Shared) {
             Takeover::Now => shared.pods.restore(vec![pod]),
             Takeover::Deferred => shared.deferred.lock().push(pod),
             Takeover::Never => {
-                tracing::info!(pod = pod.metadata.name, "a stopped pod waits for the API, since it may have moved")
+                tracing::info!(pod = pod.metadata.name, "a stopped pod waits for the API, since it may have moved");
             }
         }
     }

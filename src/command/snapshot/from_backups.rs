@@ -113,7 +113,7 @@ async fn prepare(
             )?;
         }
         Err(error) => {
-            writeln!(text, "warning: cannot tell whether the CAs were changed after the restored time: {error:#}")?
+            writeln!(text, "warning: cannot check whether the CAs were changed after the restored time: {error:#}")?;
         }
     }
     Ok((prepared, text))

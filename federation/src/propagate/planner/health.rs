@@ -162,7 +162,7 @@ impl Inputs {
                         problems.push(format!("{key} in {cluster} ({why:.300})"));
                     }
                     Readiness::Unknown(why) if unit.is_changing(&target.template) || replicas.is_some() => {
-                        unknown.push(format!("{key} in {cluster} ({why})"))
+                        unknown.push(format!("{key} in {cluster} ({why})"));
                     }
                     Readiness::Unknown(_) | Readiness::Ready => {}
                 }

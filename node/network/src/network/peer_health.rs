@@ -95,6 +95,7 @@ enum Sentinel {
 
 /// What the rounds so far have shown of a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::unsafe_derive_deserialize, reason = "the unsafe code is in a macro of tokio, and relies on no field")]
 pub(super) struct Health {
     has_answered: bool,
     has_forwarded: bool,
