@@ -4,7 +4,8 @@
 //! and it is written again when changes pause, as they do in every outage, or when the agent exits.
 //!
 //! It is a cache, not a stored format: a file of another version or node is discarded. So is one of another boot,
-//! unless the node has static pods.
+//! unless the node has static pods. Such a node also sets a stale file aside rather than deleting it: after a power failure the
+//! kernel has no rules to roll back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -32,6 +33,7 @@ const VERSION: u32 = 1;
 const SERVICES_FILE: &str = "services.cache";
 const POLICIES_FILE: &str = "policies.cache";
 const PROBES_FILE: &str = "probes.cache";
+const STALE_EXTENSION: &str = "stale";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// How long a starting agent waits for the API before it uses the cache.
 const API_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,7 +57,7 @@ impl Caches {
     pub(super) async fn open(config: &Settings, events: &Recorder, clock: &Clock, scope: &Scope) -> Self {
         let open = |name| Cache::open(name, config, events, clock, scope);
         if config.without.policy {
-            let _absent = tokio::fs::remove_file(config.state_dir.join(POLICIES_FILE)).await;
+            remove(&config.state_dir.join(POLICIES_FILE)).await;
         }
 
         Self {
@@ -68,7 +70,7 @@ impl Caches {
     /// For a node whose rules are removed: it may return much later.
     pub(super) async fn discard(state_dir: &Path) {
         for name in [SERVICES_FILE, POLICIES_FILE, PROBES_FILE] {
-            let _absent = tokio::fs::remove_file(state_dir.join(name)).await;
+            remove(&state_dir.join(name)).await;
         }
     }
 
@@ -78,6 +80,12 @@ impl Caches {
         let files: Vec<CacheFile> = all.map(|cache| cache.0.file.clone()).collect();
 
         blocking(move || files.iter().for_each(CacheFile::confirm)).await;
+    }
+}
+
+async fn remove(path: &Path) {
+    for file in [&path.with_extension(STALE_EXTENSION), path] {
+        let _absent = tokio::fs::remove_file(file).await;
     }
 }
 
@@ -249,8 +257,7 @@ impl Cache {
                 _ = changes.changed() => {}
                 () = scope.cancelled() => return,
             }
-            // If this fails, so does the write below, which is logged.
-            let _absent = tokio::fs::remove_file(&self.0.file.path).await;
+            self.0.file.invalidate().await;
 
             let pause = async { while clock.timeout(quiet, changes.changed()).await.is_ok() {} };
             scope.token().run_until_cancelled(pause).await;
@@ -274,10 +281,7 @@ impl Cache {
 
     fn save(&self) -> io::Result<()> {
         let lists = self.0.state.lock().lists.clone();
-        let mut content = self.0.file.header.clone().into_bytes();
-        serde_json::to_writer(&mut content, &lists)?;
-
-        durable::write_unsynced(&self.0.file.path, &content, Access::Private)
+        self.0.file.write(&serde_json::to_vec(&lists)?)
     }
 }
 
@@ -293,16 +297,43 @@ struct CacheFile {
 }
 
 impl CacheFile {
+    fn stale_path(&self) -> PathBuf {
+        self.path.with_extension(STALE_EXTENSION)
+    }
+
+    fn write(&self, body: &[u8]) -> io::Result<()> {
+        let write = if self.accepts_any_boot { durable::write } else { durable::write_unsynced };
+        write(&self.path, &[self.header.as_bytes(), body].concat(), Access::Private)?;
+
+        let _absent = std::fs::remove_file(self.stale_path());
+        Ok(())
+    }
+
+    /// If this fails, so does the next write, which is logged.
+    async fn invalidate(&self) {
+        if !self.accepts_any_boot || tokio::fs::rename(&self.path, self.stale_path()).await.is_err() {
+            let _absent = tokio::fs::remove_file(&self.path).await;
+        }
+    }
+
     fn load(&self) -> io::Result<Lists> {
-        let content = match std::fs::read(&self.path) {
+        let is_stale = !self.path.try_exists()?;
+        let path = if is_stale { self.stale_path() } else { self.path.clone() };
+        let content = match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Lists::new()),
             content => content?,
         };
 
-        let is_current = modified(&self.path) >= modified(&self.cni_socket);
+        let has_rebooted = !content.starts_with(self.header.as_bytes());
+        let is_current = modified(&path) >= modified(&self.cni_socket) && (has_rebooted || !is_stale);
         let Some(body) = self.strip_header(&content).filter(|_| is_current) else {
-            return std::fs::remove_file(&self.path).map(|()| Lists::new());
+            return std::fs::remove_file(&path).map(|()| Lists::new());
         };
+
+        // With the old header, the next agent of this boot would accept the file even when it has become stale.
+        if has_rebooted && self.write(body).is_err() {
+            std::fs::remove_file(&path)?;
+        }
 
         // All or nothing: a policy that was skipped would open its pods.
         let lists: Lists = serde_json::from_slice(body)?;
@@ -389,6 +420,20 @@ mod tests {
         };
 
         assert_eq!([accepted(true), accepted(false)], [[true, false, false], [false; 3]]);
+    }
+
+    #[tokio::test]
+    async fn a_stale_file_serves_only_the_first_agent_after_a_power_failure() {
+        let directory = tempfile::tempdir().unwrap();
+        let before = CacheFile { accepts_any_boot: true, ..file(directory.path()) };
+        let after = CacheFile { header: "1 next n1\n".into(), ..before.clone() };
+
+        before.write(br#"{"services": {}}"#).unwrap();
+        before.invalidate().await;
+        assert_eq!(after.load().unwrap().len(), 1);
+
+        after.invalidate().await;
+        assert!(after.load().unwrap().is_empty(), "the kernel has newer rules");
     }
 
     #[test]
