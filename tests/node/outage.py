@@ -113,6 +113,15 @@ def without_api(machine: Machine) -> None:
     until("no cache", lambda: not CACHE.is_mount())
 
 
+def forbid_listing_pods(machine: Machine) -> None:
+    rules = [rule for rule in json.loads(field("clusterrole/system:node", ".rules")) if "pods" not in rule.get("resources", [])]
+    apply("ClusterRole", "no-pods", "rbac.authorization.k8s.io/v1", rules=rules)
+    sh("kubectl", "create", "clusterrolebinding", "no-pods", "--clusterrole=no-pods", "--group=system:nodes")
+    kill_member(machine)
+    assert isinstance(machine.member.args, list)
+    machine.member = machine.start("member", *machine.member.args, "--authorization-mode=RBAC")
+
+
 def interrupted_start(machine: Machine) -> None:
     """Containers restart under an agent that has registered, but got no list of pods or could not set up their volumes."""
     machine.node(keep_pods=True)
@@ -121,12 +130,7 @@ def interrupted_start(machine: Machine) -> None:
     await_ready("web")
     stop(machine.agent)
 
-    rules = [rule for rule in json.loads(field("clusterrole/system:node", ".rules")) if "pods" not in rule.get("resources", [])]
-    apply("ClusterRole", "no-pods", "rbac.authorization.k8s.io/v1", rules=rules)
-    sh("kubectl", "create", "clusterrolebinding", "no-pods", "--clusterrole=no-pods", "--group=system:nodes")
-    kill_member(machine)
-    assert isinstance(machine.member.args, list)
-    machine.member = machine.start("member", *machine.member.args, "--authorization-mode=RBAC")
+    forbid_listing_pods(machine)
     await_ready("web")
     machine.node(keep_pods=True)
     crash_and_await("web")
@@ -266,6 +270,23 @@ def shutdown_without_api(machine: Machine) -> None:
     assert not pid("web")
 
 
+def shutdown_before_the_list(machine: Machine) -> None:
+    """An agent that still waits for its list of pods runs the preStop hooks of the cached ones."""
+    machine.node(keep_pods=True)
+    hook = {"preStop": {"exec": {"command": ["touch", "/trace/hook"]}}}
+    pod("web", server("web"), {"lifecycle": hook, "volumeMounts": [TRACE_MOUNT]}, volumes=[TRACE_VOLUME])
+    await_ready("web")
+    stop(machine.agent)
+
+    forbid_listing_pods(machine)
+    await_ready("web")
+    health = f"/api/v1/nodes/{field('pod/web', '.spec.nodeName')}/proxy/healthz"
+    machine.node(shutdown_grace_period="1m")
+    until("the agent's server", lambda: succeeds("kubectl", "get", "--raw", health))
+    stop(machine.agent)
+    assert (TRACE / "hook").exists()
+
+
 def logind(machine: Machine) -> None:
     """With the machine's containerd and --keep-pods, pods stop for a shutdown alone, and return if it is cancelled."""
     def await_locks(count: int) -> None:
@@ -399,7 +420,7 @@ def node_settings(machine: Machine) -> None:
 
 
 CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods,
-                                          shutdown, shutdown_without_api, logind, static_pods, node_settings)}
+                                          shutdown, shutdown_without_api, shutdown_before_the_list, logind, static_pods, node_settings)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

@@ -258,6 +258,11 @@ impl Manager {
     }
 
     fn leave(&mut self, leave: Leave) {
+        // Only a worker runs a pod's preStop hooks.
+        if self.has_deferred() {
+            self.adopt_deferred();
+        }
+
         self.leaving = Some(leave);
         for handle in self.workers.values() {
             let leave = self.leave_of(&handle.desired.borrow().pod);
