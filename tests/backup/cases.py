@@ -589,6 +589,10 @@ def rehearsal() -> None:
     rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["pods", "nodes"]}
     hook = {"name": "a.b.test", "clientConfig": {"url": "https://127.0.0.1:9"}, "rules": [rule], "sideEffects": "None", "admissionReviewVersions": ["v1"]}
     production.post("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", "outside", webhooks=[hook])
+    apis = "/apis/apiregistration.k8s.io/v1/apiservices"
+    priorities = {"groupPriorityMinimum": 1, "versionPriority": 1}
+    for name in ("shop", "mailer"):
+        production.post(apis, f"v1.{name}.test", spec={"group": f"{name}.test", "version": "v1", "service": {"namespace": name, "name": "api"}, **priorities})
     production.save("kept")
 
     restore = ["snapshot", "restore", url, "--name=a", KEY, *S3]
@@ -602,6 +606,7 @@ def rehearsal() -> None:
     until("the chosen pods", lambda: running(copy) == {"shop"})
     until("the refusal of the others", lambda: "is a rehearsal" in str(copy.items(f"{NAMESPACES}/mailer/events")))
     assert not copy.items(f"{NAMESPACES}/mailer/pods") and copy.items(NODES).keys() == {"a"} and copy.names() == {"kept"}
+    assert [name for name in copy.items(apis) if name.endswith(".test")] == ["v1.shop.test"]
     copy.await_health("/")
     assert "is a rehearsal" in copy.warnings() and len({name.split("/")[2] for name in stored(url, "")}) == 1
 

@@ -30,9 +30,10 @@ enum Change {
     Delete,
 }
 
-const RULES: [(Resource, Rule); 7] = [
+const RULES: [(Resource, Rule); 8] = [
     (Resource::new(ADMISSION, "mutatingwebhookconfigurations", "MutatingWebhookConfiguration"), webhooks),
     (Resource::new(ADMISSION, "validatingwebhookconfigurations", "ValidatingWebhookConfiguration"), webhooks),
+    (Resource::new("apiregistration.k8s.io/v1", "apiservices", "APIService"), api_service),
     (Resource::new("v1", "namespaces", "Namespace"), namespace),
     (Resource::new("v1", "pods", "Pod"), pod),
     (Resource::new("v1", "nodes", "Node"), |_, _| Some(Change::Delete)),
@@ -105,6 +106,13 @@ fn webhooks(configuration: &Value, chosen: &Namespaces) -> Option<Change> {
         all.iter().filter(|hook| chosen.contains(text(hook, "/clientConfig/service/namespace"))).collect();
 
     (kept.len() < all.len()).then(|| Change::Patch(json!({"webhooks": kept})))
+}
+
+/// Its server is production's, or does not run and would keep every namespace from being deleted.
+fn api_service(api: &Value, chosen: &Namespaces) -> Option<Change> {
+    let namespace = api["spec"]["service"]["namespace"].as_str()?;
+
+    (!chosen.contains(namespace)).then_some(Change::Delete)
 }
 
 /// A label that comes from the backup counts for nothing.
