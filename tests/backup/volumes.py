@@ -255,6 +255,27 @@ def failover(cluster: Cluster) -> None:
         check_rights(claim)
 
 
+def upgrade(cluster: Cluster) -> None:
+    """A backup that is requested among members of the last release is made once they are upgraded."""
+    current = cluster.program
+    cluster.program = os.environ["QUORATE_RELEASED"]
+    cluster.start(nodes=1, members=3)
+    claim = files()
+    expected = contents(claim.directory())
+    token = claim.request_backup()
+
+    cluster.program = current
+    cluster.restart_member("m0")
+    cluster.nodes["n1"].stop(signal.SIGKILL)
+    cluster.nodes["n1"].program = current
+    cluster.node(1)
+    for name in ("m1", "m2"):
+        cluster.restart_member(name)
+
+    claim.await_backup(token)
+    assert stock_restore(claim.volume) == contents(claim.directory()) == expected
+
+
 def full_disk(cluster: Cluster) -> None:
     """Neither a restore nor a backup fills a small disk, and both succeed once there is space."""
     cluster.start(nodes=1)
@@ -406,7 +427,7 @@ def rehearsal(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    cases = {f"volume_{case.__name__}": case for case in (backup, faults, failover, full_disk, recover, move, disaster, rehearsal)}
+    cases = {f"volume_{case.__name__}": case for case in (backup, faults, failover, upgrade, full_disk, recover, move, disaster, rehearsal)}
     assert os.environ["CASE"] in cases, f"the cases are {list(cases)}"
 
     with lan() as (_, [program, weed]):

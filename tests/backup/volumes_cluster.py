@@ -90,10 +90,11 @@ class Cluster:
         self.members[name].wait()
 
     def restart_member(self, name: str) -> None:
+        """With the current `program`."""
         self.kill_member(name)
         words = self.members[name].args
         assert isinstance(words, list)
-        self.members[name] = commands.spawn(f"{name}.log", *words, append=True)
+        self.members[name] = commands.spawn(f"{name}.log", self.program, *words[1:], append=True)
         self.connect(name)
 
     def node(self, number: int) -> None:

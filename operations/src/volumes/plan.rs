@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use quorate_api::placement::{Taint, Toleration, chooses_node};
 use quorate_local_volumes::annotations;
-use quorate_local_volumes::volume::{self, MOVING_UNTIL};
+use quorate_local_volumes::volume::{self, Fill, MOVING_UNTIL};
 use quorate_reflector::client::{items, text};
 use quorate_restic::record::Record;
 use serde::Deserialize;
@@ -21,6 +21,7 @@ use super::{awaits_restore, claim_of, is_lost, is_supported_by, name, owner, use
 
 /// In one error message.
 const OBJECTIONS_MAX: usize = 6;
+const FAILED_TRIAL: &str = ", and THAT BACKUP FAILED ITS TRIAL RESTORE: bring the node back instead if you can";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -110,6 +111,11 @@ impl Cluster {
         self.node(owner(volume)?)
     }
 
+    fn pending_clone(&self, source: &Value) -> Option<&Value> {
+        let is_source = |fill| matches!(fill, Fill::Clone(id) if id.name == name(source));
+        self.volumes.iter().find(|volume| Fill::of(&annotations(volume)).is_some_and(is_source))
+    }
+
     fn is_ephemeral(&self, volume: &Value) -> bool {
         let claim = &volume["spec"]["claimRef"];
         self.pods.iter().filter(|pod| pod["metadata"]["namespace"] == claim["namespace"]).any(|pod| {
@@ -150,6 +156,9 @@ fn transfer(cluster: &Cluster, options: &Options, group: &Group<'_>, planned: &[
     ensure!(!volumes.is_empty(), "it is on node {:?} already", fixed.unwrap_or_default());
     for volume in volumes.iter().filter(|volume| !awaits_restore(volume)) {
         check_source(volume, cluster.node_of(volume), options)?;
+        if let Some(clone) = cluster.pending_clone(volume).filter(|_| options.mode != Mode::Recover) {
+            bail!("claim {} has yet to be copied from it; wait for that, or delete the copy", claim_of(clone));
+        }
     }
     if let Some(pod) = group.pods.iter().find(|pod| !has_controller(pod) && options.mode == Mode::Move { force: false })
     {
@@ -265,11 +274,13 @@ impl Transfer {
     /// One line for each volume and each pod.
     pub fn describe(&self, mode: Mode, now: Timestamp) -> Vec<String> {
         let volumes = self.volumes.iter().map(|volume| {
-            let loss = match Record::of(volume).last {
+            let record = Record::of(volume);
+            let loss = match record.last {
                 _ if mode != Mode::Recover && !awaits_restore(volume) => "nothing is lost".to_owned(),
                 Some(backup) => {
                     let age = jiff::SignedDuration::from_secs(now.duration_since(backup.time).as_secs().max(0));
-                    format!("what was written after its backup of {:.0} ({age:#} ago) is lost", backup.time)
+                    let doubt = if record.damaged_repository == Some(backup.repository) { FAILED_TRIAL } else { "" };
+                    format!("what was written after its backup of {:.0} ({age:#} ago) is lost{doubt}", backup.time)
                 }
                 None => "its first backup is not known to have finished; without one, its pods wait".to_owned(),
             };

@@ -100,14 +100,17 @@ impl Persistent {
     /// Does nothing unless the entry is still as `expected`. A failure is also reported by an event.
     async fn purge(&self, id: &VolumeId, expected: Option<TrashEntry>) -> Result<(), PersistentError> {
         let _alone = self.locks.lock(&id.name).await;
-        tracing::info!(volume = %id, "purging a volume from the trash");
 
         let own = id.clone();
-        let purged =
-            self.on_disk(
-                &id.name,
-                move |root| if trash::get(root, &own)? == expected { trash::purge(root, &own) } else { Ok(()) },
-            );
+        let purged = self.on_disk(&id.name, move |root| {
+            if trash::get(root, &own)? != expected {
+                return Ok(());
+            }
+            if expected.is_some() {
+                tracing::info!(volume = %own, "purging a volume from the trash");
+            }
+            trash::purge(root, &own)
+        });
         purged.await.inspect_err(|error| {
             let message = format!("Cannot purge {id} from the trash: {error}");
             self.events.record(node_reference(&self.node), Level::Warning, "VolumePurgeFailed", message);

@@ -81,3 +81,28 @@ fn the_volumes_of_a_pod_move_together_also_after_an_interruption() {
     cluster.nodes[1]["spec"]["taints"] = json!([{"key": "gpu", "effect": "NoSchedule"}]);
     assert!(planned(&cluster, Mode::Move { force: true }, Some("data")).contains("has the taint gpu"));
 }
+
+#[test]
+fn the_source_of_a_pending_clone_stays() {
+    let mut cluster = cluster(&[("db", "a"), ("copy", "a")]);
+    cluster.volumes[1]["metadata"]["annotations"][volume::FILL] = json!("clone:db.0");
+    assert!(planned(&cluster, Mode::Move { force: true }, Some("db")).contains("n/copy has yet to be copied"));
+
+    cluster.volumes[1]["metadata"]["annotations"][volume::FILL] = json!("done");
+    assert_eq!(planned(&cluster, Mode::Move { force: true }, Some("db")), "db>b");
+}
+
+#[test]
+fn a_recovery_warns_of_a_failed_trial_restore() {
+    let warns = |damaged: &str| {
+        let mut volumes = cluster(&[("db", "x")]).volumes;
+        let record = json!({"last": {"repository": "k-1"}, "damagedRepository": damaged});
+        volumes[0]["metadata"]["annotations"][volume::BACKUPS] = json!(record.to_string());
+
+        let transfer = Transfer { volumes, target: node("a"), pods: Vec::new() };
+        transfer.describe(Mode::Recover, Timestamp::UNIX_EPOCH)[0].ends_with(FAILED_TRIAL)
+    };
+
+    assert!(warns("k-1"));
+    assert!(!warns("k-0"));
+}
