@@ -33,8 +33,9 @@ const CLIENT_FRONT: &str = "ip saddr . ip daddr . ip protocol . th dport";
 /// clients with one hash merely share an endpoint; two Services must not, so their address gets 64 bits.
 const CLIENT_FRONT_IPV6: &str = "jhash ip6 saddr mod 4294967295 seed 1 . jhash ip6 daddr mod 4294967295 seed 2 . \
                                  jhash ip6 daddr . meta l4proto . th dport mod 4294967295 seed 3";
-/// With sequential ports, concurrent connections collide and lose their first packet.
-const MASQUERADE: &str = "masquerade fully-random";
+/// A TCP connection to a Service keeps its source port if that is free. A random one may still be in `TIME_WAIT` at the
+/// pod from a connection with later timestamps, and the pod then rejects the SYN. Other traffic gets an unpredictable port.
+const SOURCE_NAT: [&str; 2] = ["meta l4proto tcp ct status dnat masquerade", "masquerade fully-random"];
 const RAW_PREROUTING: &str = "type filter hook prerouting priority -300;";
 
 /// Name, hook and rules of each chain. An empty hook means that other chains lead there.
@@ -249,10 +250,11 @@ impl Ruleset {
             output.push(format!("ip daddr 127.0.0.0/8 {HAS_PORTS} dnat ip to {} map @host_ports_at", self.front()));
             output.push(format!("ip daddr 127.0.0.0/8 {HAS_PORTS} dnat ip to {NODE_FRONT} map @host_ports"));
         }
-        let postrouting = masqueraded.iter().map(|which| format!("{which} {MASQUERADE}")).collect();
+        let postrouting = masqueraded.iter().map(|which| format!("{which} goto source_nat")).collect();
         // The filters stand behind the translation: what still carries a service address there belongs to nobody.
         let filter = vec!["ct state new jump untranslated".to_owned()];
         vec![
+            ("source_nat", "", SOURCE_NAT.map(String::from).to_vec()),
             ("nat_prerouting", "type nat hook prerouting priority -100;", vec!["jump services".into()]),
             ("nat_output", "type nat hook output priority -100;", output),
             ("nat_postrouting", "type nat hook postrouting priority 100;", postrouting),
