@@ -13,6 +13,7 @@
 //!
 //! Bounds: the wait for webhooks in `webhook/circuit_breaker.rs` and [`Settings`]; CEL cost in `policy/evaluation.rs`.
 
+mod check_secrets;
 mod configured;
 mod context;
 mod deferred;

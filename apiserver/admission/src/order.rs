@@ -6,8 +6,8 @@ use quorate_apiserver_registry::core::pod_spec::profiles::adopt_app_armor;
 
 use super::timing::Stopwatch;
 use super::{
-    Admission, AdmissionRequest, Operation, Plugin, Turns, device_taints, escalation, exemption, forbidden,
-    ingress_class, limit_ranger, mountable_secrets, namespaces, node_restriction, node_selector, optional,
+    Admission, AdmissionRequest, Operation, Plugin, Turns, check_secrets, device_taints, escalation, exemption,
+    forbidden, ingress_class, limit_ranger, mountable_secrets, namespaces, node_restriction, node_selector, optional,
     owner_references, pod_group, pod_resize, pod_security, priority, requestor, runtime_class, scheduler_name,
     service_account, signers, taints, toleration_restriction, tolerations, topology_labels, volume_deletion, volumes,
 };
@@ -150,6 +150,9 @@ impl Admission {
         }
         if request.row.is("", "nodes") {
             Box::pin(volume_deletion::validate(request, object, authorizer)).await?;
+        }
+        if check_secrets::applies_to(request) {
+            Box::pin(check_secrets::validate(request, object, authorizer)).await?;
         }
         escalation::validate(request, Some(object), authorizer).await
     }
