@@ -38,6 +38,7 @@ use serde_json::{Value, json};
 
 pub use self::error::Error;
 pub use self::path::{Resource, escape};
+pub(crate) use self::request::PAGES_MAX;
 pub use self::request::{Pages, Request};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,7 +67,7 @@ pub struct List {
 pub struct Client {
     kube: kube::Client,
     env: Env,
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     page_size: usize,
 }
 

@@ -70,6 +70,20 @@ pub fn watcher_with<K: Resource, T: Send + 'static>(
     decoded(api, config, Shape::default(), decoder)
 }
 
+/// The loop of [`watcher`] for another cluster's server, which may hang or answer without end. Yields objects as JSON.
+///
+/// Requests have the client's deadline, and lists and events have a size limit. The caller does all the waiting: for
+/// Retry-After, and after the end of a watch, which is a `ReadEvents` error of the kind `UnexpectedEof`.
+#[doc(hidden)]
+pub fn remote_watcher(
+    client: &client::Client,
+    path: String,
+    config: Config,
+) -> BoxStream<'static, Result<Event<bytes::Bytes>, Error>> {
+    let shape = Shape { remote_timeout: Some(client.timeout), ..Shape::default() };
+    raw::watch(client.kube().clone(), path, config, false, shape)
+}
+
 fn decoded<K: Resource, T: Send + 'static>(
     api: Api<K>,
     config: Config,

@@ -14,6 +14,8 @@ use serde_json::Error;
 pub(crate) struct Page {
     pub(crate) metadata: Metadata,
     pub(crate) items: VecDeque<Bytes>,
+    /// How many pages of the list came before it.
+    pub(crate) index: usize,
 }
 
 /// What the loop needs of a list's or an object's metadata.

@@ -24,7 +24,7 @@ impl Progress {
     ) -> BoxStream<'static, Result<Event<T>, Error>> {
         let consumed = Arc::default();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&consumed));
-        decoded(api, config, Shape { is_lean: true, consumed }, decoder)
+        decoded(api, config, Shape { is_lean: true, consumed, ..Shape::default() }, decoder)
     }
 
     /// The consumer of each watch has taken every event up to this revision, and has asked for the next. A watch that the

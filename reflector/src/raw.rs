@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{AsyncBufRead, AsyncBufReadExt, StreamExt, TryStreamExt};
+use futures::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
 use kube::api::{ListParams, WatchParams};
 use kube::core::{Request, Status};
 use kube::runtime::watcher::{Config, Error, Event};
 use quorate_env::Clock;
 
-use crate::client::typed;
+use crate::client::{PAGES_MAX, typed};
 use crate::page::{self, Page};
 
 /// What kube asks the server for unless the caller chooses.
@@ -24,6 +24,8 @@ const IDLE_MARGIN: Duration = Duration::from_secs(5);
 /// On a watch that gets no periodic bookmarks, because its client has said that it probes the connection.
 const QUIET: &str = "quorate-quiet";
 const GONE: u16 = 410;
+/// The largest watch event of a remote server, in bytes.
+const REMOTE_EVENT_MAX: u64 = 16 << 20;
 /// KEP-5958. A server that does not know the parameter ignores it.
 const WITHOUT_MANAGED_FIELDS: &str = ";drop=metadata.managedFields";
 
@@ -48,6 +50,8 @@ pub(crate) struct Shape {
     pub(crate) is_lean: bool,
     /// The revision up to which the consumer has dealt with every event.
     pub(crate) consumed: Arc<AtomicU64>,
+    /// The deadline of a request. Set only by [`crate::remote_watcher`], which lists what else differs.
+    pub(crate) remote_timeout: Option<Duration>,
 }
 
 struct Source {
@@ -75,7 +79,7 @@ pub(crate) fn watch(
         loop {
             match source.step(state).await {
                 (Some(item), next) => {
-                    let delay = item.as_ref().err().and_then(retry_after);
+                    let delay = item.as_ref().err().and_then(retry_after).filter(|_| !source.is_remote());
                     return Some((item, (source, next, delay)));
                 }
                 (None, next) => state = next,
@@ -93,26 +97,39 @@ fn retry_after(error: &Error) -> Option<Duration> {
     }
 }
 
+fn too_large(message: &str) -> kube::Error {
+    kube::Error::Api(Box::new(Status { code: 413, ..Status::failure(message, "") }))
+}
+
 impl Source {
+    fn is_remote(&self) -> bool {
+        self.shape.remote_timeout.is_some()
+    }
+
+    async fn within<T>(&self, request: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+        let Some(timeout) = self.shape.remote_timeout else { return request.await };
+        self.clock.timeout(timeout, request).await.map_err(|elapsed| kube::Error::Service(elapsed.into()))?
+    }
+
     async fn step(&self, state: State) -> (Option<Item>, State) {
         if let State::Resuming(version) | State::Watching(version, _) = &state {
             self.shape.consumed.store(version.parse().unwrap_or(0), Ordering::Release);
         }
         match state {
             State::Start => (Some(Ok(Event::Init)), State::Listing(None)),
-            State::Listing(None) => self.fetch(None).await,
+            State::Listing(None) => self.fetch(None, 0).await,
             State::Listing(Some(mut page)) => {
                 if let Some(item) = page.items.pop_front() {
                     return (Some(Ok(Event::InitApply(item))), State::Listing(Some(page)));
                 }
                 let present = |text: Option<String>| text.filter(|text| !text.is_empty());
                 match (present(page.metadata.next), present(page.metadata.resource_version)) {
-                    (Some(token), _) => self.fetch(Some(token)).await,
+                    (Some(token), _) => self.fetch(Some(token), page.index + 1).await,
                     (None, Some(version)) => (Some(Ok(Event::InitDone)), State::Resuming(version)),
                     (None, None) => (Some(Err(Error::NoResourceVersion)), State::Start),
                 }
             }
-            State::Resuming(version) => match self.open(&version).await {
+            State::Resuming(version) => match self.within(Box::pin(self.open(&version))).await {
                 Ok(lines) => (None, State::Watching(version, lines)),
                 Err(error) => {
                     let is_gone = matches!(&error, kube::Error::Api(status) if status.code == GONE);
@@ -124,14 +141,19 @@ impl Source {
         }
     }
 
-    async fn fetch(&self, continue_token: Option<String>) -> (Option<Item>, State) {
-        match self.list(continue_token).await {
+    async fn fetch(&self, continue_token: Option<String>, index: usize) -> (Option<Item>, State) {
+        if self.is_remote() && index >= PAGES_MAX {
+            let error = too_large(&format!("a list exceeds {PAGES_MAX} pages"));
+            return (Some(Err(Error::InitialListFailed(error))), State::Start);
+        }
+
+        match self.within(Box::pin(self.list(continue_token))).await {
             Ok(page) => {
                 self.shape.consumed.store(0, Ordering::Release);
-                (None, State::Listing(Some(page)))
+                (None, State::Listing(Some(Page { index, ..page })))
             }
             Err(error) => {
-                if matches!(&error, kube::Error::Api(status) if status.is_forbidden()) {
+                if !self.is_remote() && matches!(&error, kube::Error::Api(status) if status.is_forbidden()) {
                     tracing::warn!(%error, "a list was forbidden");
                 }
                 let is_refused = matches!(&error, kube::Error::Api(status) if matches!(status.code, 403 | 404));
@@ -198,10 +220,17 @@ impl Source {
     async fn read(&self, version: String, mut lines: Lines) -> (Option<Item>, State) {
         let mut line = Vec::new();
         let failed = |error, version| (Some(Err(Error::WatchFailed(error))), State::Resuming(version));
-        match self.clock.timeout(lines.idle_limit, lines.body.read_until(b'\n', &mut line)).await {
+        let mut body = (&mut lines.body).take(if self.is_remote() { REMOTE_EVENT_MAX } else { u64::MAX });
+        match self.clock.timeout(lines.idle_limit, body.read_until(b'\n', &mut line)).await {
             Ok(Ok(_)) if line.ends_with(b"\n") => {}
             Ok(Err(error)) => return failed(kube::Error::ReadEvents(error), version),
+            _ if body.limit() == 0 => {
+                return failed(too_large(&format!("a watch event exceeds {REMOTE_EVENT_MAX} bytes")), version);
+            }
             // The server ended the watch, or the connection is dead.
+            _ if self.is_remote() => {
+                return failed(kube::Error::ReadEvents(std::io::ErrorKind::UnexpectedEof.into()), version);
+            }
             Ok(Ok(_)) | Err(_) => return (None, State::Resuming(version)),
         }
         let (kind, object) = match page::event(line.into()) {

@@ -12,7 +12,7 @@ use super::{Error, escape, text};
 
 const JSON: &str = "application/json";
 /// A server that always sends a continue token cannot keep a list going for ever.
-const PAGES_MAX: usize = 10_000;
+pub(crate) const PAGES_MAX: usize = 10_000;
 
 /// A request that can be sent any number of times. It displays as its method and path.
 #[derive(Clone, Debug)]
