@@ -1,31 +1,32 @@
-//! One list-and-watch loop for every kind, over JSON values, and a cache that it keeps current.
+//! The reflector's list-and-watch loop as events over JSON values, and a cache that they keep current.
 //!
-//! `quorate_reflector` is for a cluster's own API server, and lists again only after 410 Gone. This loop crosses
-//! networks to servers that may be restored or hostile: every request has a deadline, events have a size limit, and any
-//! refusal but a 429 leads to a new list.
+//! A member may be restored from a backup, so any refusal but a 429 leads to a new list. An object that does not decode
+//! fails its list, because a consumer would take a skipped one for deleted.
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::BodyExt;
+use futures::{FutureExt, StreamExt};
 use parking_lot::RwLock;
 use quorate_env::{Backoff, Scope};
-use quorate_reflector::client::Pages;
+use quorate_reflector as reflector;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-use crate::client::{Client, Error, PAGE_SIZE, Request, Resource, escape, text};
+use crate::client::{Client, Error, PAGE_SIZE, Resource, text};
 
 /// The server ends a watch after this long plus jitter; it then resumes from the last revision.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long the server may take to start a watch, and to end it, before the connection counts as dead.
-const GRACE: Duration = Duration::from_secs(15);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(200);
+const WATCH_JITTER: f64 = 0.45;
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(3);
+/// An attempt that outlasts the deadline of a request has worked, and resets the back-off.
+const STABLE_AFTER: Duration = Duration::from_secs(18);
 /// A page of every member may wait for its permit at once.
 const PACED_PAGE_SIZE: usize = 100;
-/// The largest watch event, in bytes.
-const EVENT_MAX: usize = 16 << 20;
+
+type Events = futures::stream::BoxStream<'static, Result<reflector::Event<bytes::Bytes>, reflector::Error>>;
 
 /// Namespace ("" if cluster-scoped) and name.
 pub type Key = (String, String);
@@ -72,6 +73,18 @@ impl Source {
     pub(crate) fn labels(self, labels: &str) -> Self {
         Self { labels: labels.to_owned(), ..self }
     }
+
+    /// Starts with a list.
+    fn events(&self) -> Events {
+        let page_size = if self.pace.is_some() { PACED_PAGE_SIZE } else { PAGE_SIZE };
+        let config = reflector::Config {
+            label_selector: Some(self.labels.clone()).filter(|labels| !labels.is_empty()),
+            timeout: self.rest.env().random.jitter(WATCH_TIMEOUT, WATCH_JITTER).as_secs().try_into().ok(),
+            page_size: page_size.try_into().ok(),
+            ..reflector::Config::default()
+        };
+        reflector::remote_watcher(&self.rest, self.resource.collection(&self.namespace), config)
+    }
 }
 
 #[derive(Debug)]
@@ -88,89 +101,80 @@ pub(crate) enum Event {
 pub(crate) async fn run(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) {
     let env = source.rest.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
-    let mut revision = String::new();
+    let mut events = source.events();
     loop {
         let started = env.clock.now();
-        if let Err(error) = Box::pin(resume(source, &mut revision, sink)).await {
+        if let Err(error) = Box::pin(deliver(source, &mut events, sink)).await {
             tracing::debug!(%error, resource = %source.resource.plural, "watch failed");
-            // Any refusal may mean that the revision is useless: it was compacted, or the server was restored.
             if !error.is_no_answer() {
-                revision.clear();
+                events = source.events();
             }
-            sink(Event::Failed(error));
+            sink(Event::Failed(error.wait(env).await));
         }
-        if env.clock.now() - started > RETRY_MAX + GRACE {
+
+        if env.clock.now() - started > STABLE_AFTER {
             backoff.reset();
         }
         env.clock.sleep(backoff.next_delay()).await;
     }
 }
 
-/// Lists if there is no revision to resume from, then follows one watch to its end.
-async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
-    let Source { rest, resource, namespace, labels, streamed, .. } = source;
-    let clock = &rest.env().clock;
-    if revision.is_empty() && *streamed {
-        *revision = stream_list(source, sink).await?;
-        sink(Event::Listed(Vec::new()));
-    } else if revision.is_empty() {
-        let list = rest.list(resource, namespace, labels).await?;
-        *revision = list.resource_version;
-        sink(Event::Listed(list.items));
-    }
-    let timeout = rest.env().random.jitter(WATCH_TIMEOUT, 1.0);
-    let path = format!(
-        "{}?watch=true&allowWatchBookmarks=true&timeoutSeconds={}&resourceVersion={}&labelSelector={}",
-        resource.collection(namespace),
-        timeout.as_secs(),
-        escape(revision),
-        escape(labels),
-    );
-    let mut body = match rest.open(&Request::get(&path).timeout(GRACE)).await {
-        Ok(body) => body,
-        Err(error) => {
-            let error = error.wait(rest.env()).await;
-            // The revision is still good, and a list is the last thing that a busy server needs.
-            return if error.is_throttled() { Ok(()) } else { Err(error) };
+/// Delivers events until a watch ends or a request fails.
+async fn deliver(source: &Source, events: &mut Events, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
+    let mut listed = Vec::new();
+    let mut permit = None;
+    loop {
+        // A permit lasts for one page, and is never held while the server is awaited.
+        let mut next = permit.as_ref().and_then(|_| events.next().now_or_never()).flatten();
+        if next.is_none() {
+            permit = None;
+            next = events.next().await;
         }
-    };
-    let follow = async {
-        let mut line = Vec::new();
-        while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.map_err(|error| Error::transport(&error))?.into_data() else { continue };
-            for part in data.split_inclusive(|byte| *byte == b'\n') {
-                line.extend_from_slice(part);
-                if line.ends_with(b"\n") {
-                    deliver(&std::mem::take(&mut line), revision, sink)?;
-                } else if line.len() > EVENT_MAX {
-                    return Err(Error::status(413, format!("a watch event exceeds {EVENT_MAX} bytes")));
+
+        match next {
+            Some(Ok(reflector::Event::Init)) => {}
+            Some(Ok(reflector::Event::InitApply(json))) => {
+                if let Some(pace) = source.pace.as_ref().filter(|_| permit.is_none()) {
+                    permit = take_permit(pace).await;
                 }
+                let mut object = decode(&json)?;
+                object["apiVersion"] = json!(source.resource.api_version);
+                object["kind"] = json!(source.resource.kind);
+                if source.streamed { sink(Event::Changed(object)) } else { listed.push(object) }
             }
+            Some(Ok(reflector::Event::InitDone)) => sink(Event::Listed(std::mem::take(&mut listed))),
+            Some(Ok(reflector::Event::Apply(json))) => sink(Event::Changed(decode(&json)?)),
+            Some(Ok(reflector::Event::Delete(json))) => sink(Event::Deleted(decode(&json)?)),
+            // The revision is still good, and a list is the last thing that a busy server needs.
+            Some(Err(reflector::Error::WatchStartFailed(kube::Error::Api(status)))) if status.code == 429 => {
+                drop(permit);
+                Error::Status(status).wait(source.rest.env()).await;
+                return Ok(());
+            }
+            Some(Err(error)) => return failure(error).map_or(Ok(()), Err),
+            None => return Ok(()),
         }
-        Ok(())
-    };
-    clock.timeout(timeout + GRACE, follow).await.map_err(|error| Error::transport(&error))?
+    }
 }
 
-/// Returns the revision of the list. A page waits for its permit undecoded, and outside the deadline of its request.
-async fn stream_list(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) -> Result<String, Error> {
-    let Source { rest, resource, namespace, labels, pace, .. } = source;
-    let size = if pace.is_some() { PACED_PAGE_SIZE } else { PAGE_SIZE };
-    let (mut pages, mut revision) = (Pages::new(&resource.collection(namespace), labels, size), String::new());
-    while let Some(request) = pages.request() {
-        let response = match rest.exchange(&request).await {
-            Ok(response) => response,
-            Err(error) => return Err(error.wait(rest.env()).await),
-        };
-        let _permit = if let Some(pace) = pace { Some(take_permit(pace).await) } else { None };
-        let page: Value = serde_json::from_slice(response.body()).map_err(|error| Error::transport(&error))?;
-        text(&page, "/metadata/resourceVersion").clone_into(&mut revision);
-        for mut object in pages.advance(page)? {
-            (object["apiVersion"], object["kind"]) = (json!(resource.api_version), json!(resource.kind));
-            sink(Event::Changed(object));
-        }
+fn decode(json: &[u8]) -> Result<Value, Error> {
+    serde_json::from_slice(json).map(Value::Object).map_err(|error| invalid(&error))
+}
+
+fn invalid(cause: &dyn std::fmt::Display) -> Error {
+    Error::status(500, format!("invalid list or watch event: {cause}"))
+}
+
+/// `None` for the ordinary end of a watch.
+fn failure(error: reflector::Error) -> Option<Error> {
+    use reflector::Error::{InitialListFailed, NoResourceVersion, WatchError, WatchFailed, WatchStartFailed};
+    match error {
+        WatchFailed(kube::Error::ReadEvents(end)) if end.kind() == ErrorKind::UnexpectedEof => None,
+        WatchFailed(kube::Error::SerdeError(error)) => Some(invalid(&error)),
+        NoResourceVersion => Some(invalid(&"it has no resourceVersion")),
+        WatchError(status) => Some(Error::Status(status)),
+        InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error) => Some(error.into()),
     }
-    Ok(revision)
 }
 
 /// Yields while it holds the permit. Otherwise no task would ever have to wait for one, and all would stay runnable.
@@ -178,24 +182,6 @@ pub(crate) async fn take_permit(pace: &Semaphore) -> Option<SemaphorePermit<'_>>
     let permit = pace.acquire().await.ok();
     tokio::task::yield_now().await;
     permit
-}
-
-fn deliver(line: &[u8], revision: &mut String, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
-    let invalid = |message: String| Error::status(500, format!("invalid watch event: {message}"));
-    let mut event: Value = serde_json::from_slice(line).map_err(|error| invalid(error.to_string()))?;
-    let object = event.get_mut("object").filter(|object| object.is_object()).map(Value::take);
-    let object = object.ok_or_else(|| invalid("it has no object".to_owned()))?;
-    if event["type"] == "ERROR" {
-        let code = object["code"].as_u64().and_then(|code| u16::try_from(code).ok()).unwrap_or(500);
-        return Err(Error::status(code, text(&object, "/message")));
-    }
-    text(&object, "/metadata/resourceVersion").clone_into(revision);
-    match text(&event, "/type") {
-        "ADDED" | "MODIFIED" => sink(Event::Changed(object)),
-        "DELETED" => sink(Event::Deleted(object)),
-        _ => {}
-    }
-    Ok(())
 }
 
 /// The last seen objects of one [`Source`], without their `managedFields`. Clones share the content.
@@ -290,21 +276,4 @@ pub fn trim(mut object: Value) -> Arc<Value> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_page_waits_for_its_permit_without_timing_out() {
-        let rest = crate::mock::server(|_, _, _| (200, json!({"metadata": {"resourceVersion": "7"}, "items": [{}]})));
-        let pace = Arc::new(Semaphore::new(0));
-        let source = Source { pace: Some(Arc::clone(&pace)), ..Source::new(&rest, Resource::new("v1", "pods", "Pod")) };
-        let (clock, mut seen) = (&rest.env().clock, Vec::new());
-        let started = clock.now();
-        let mut sink = |event| seen.push((matches!(event, Event::Changed(_)), clock.now() - started >= WATCH_TIMEOUT));
-        let (revision, ()) = tokio::join!(stream_list(&source, &mut sink), async {
-            clock.sleep(WATCH_TIMEOUT).await;
-            pace.add_permits(1);
-        });
-        assert_eq!((revision.unwrap(), seen, pace.available_permits()), ("7".to_owned(), vec![(true, true)], 1));
-    }
-}
+mod tests;

@@ -116,7 +116,7 @@ async fn a_watch_and_its_cache_deliver_objects_and_failures() {
     let (rest, log) = server(200, json!({"metadata": {"resourceVersion": "1"}, "items": [object]}));
     let cache = Cache::start(&scope, Source::new(&rest, services::SERVICES).namespace("shop").labels("a"), |_| {});
     cache.synced().await;
-    assert_eq!(*log.lock(), ["GET /api/v1/namespaces/shop/services?limit=200&labelSelector=a"]);
+    assert_eq!(*log.lock(), ["GET /api/v1/namespaces/shop/services?&labelSelector=a&limit=200"]);
     assert_eq!([cache.all().len(), cache.in_namespace("shop").len(), cache.in_namespace("other").len()], [1, 1, 0]);
     assert!(cache.is_synced() && cache.get("shop", "a").is_some());
 
