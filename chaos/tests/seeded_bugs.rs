@@ -81,7 +81,7 @@ fn late_answers_expose_a_read_that_is_confirmed_early() {
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 12] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 14] = [
     ("force-delete", Workload::StatefulSet, Check::Ordinal),
     ("unbounded-ledger", Workload::Packing, Check::Capacity),
     ("unready-pods", Workload::Rollout, Check::Converged),
@@ -91,6 +91,8 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 12] = [
     ("early-lease", Workload::Federation, Check::AtMostOne),
     ("move-deletes-claim-owner", Workload::Claims, Check::Claims),
     ("move-empties-before-ready", Workload::Moves, Check::Moves),
+    ("adoption-ignores-data", Workload::Adoption, Check::Data),
+    ("move-reuses-outdated-claim", Workload::Adoption, Check::Data),
     ("stage-starts-early", Workload::Stages, Check::Stages),
     ("stall-counts-against-nodes", Workload::Registers, Check::LiveNodes),
     ("StalledLeaderStays", Workload::Registers, Check::Liveness),

@@ -5,6 +5,7 @@ mod batch;
 mod claims;
 mod converged;
 pub(crate) mod coverage;
+mod data;
 mod devices;
 mod disruption;
 mod instances;
@@ -76,6 +77,8 @@ pub enum Check {
     Devices,
     /// While one member has a partial fault and nothing else is wrong, writes through the others resume within a bound.
     Liveness,
+    /// No pod starts on an empty or outdated claim while the data is in another cluster, unless a user allowed it.
+    Data,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +114,7 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 14] = [
     (Check::Owners, owners::collected_too_early),
 ];
 
-const OF_THE_WHOLE: [(Check, OfHistory); 15] = [
+const OF_THE_WHOLE: [(Check, OfHistory); 17] = [
     (Check::Owners, final_orphans),
     (Check::Owners, owners::wrongly_deleted),
     (Check::Ordinal, instances::ordinals),
@@ -120,6 +123,8 @@ const OF_THE_WHOLE: [(Check, OfHistory); 15] = [
     (Check::AtMostOne, instances::at_most_one),
     (Check::Claims, claims::lost),
     (Check::Claims, claims::lost_volumes),
+    (Check::Data, data::wrong_starts),
+    (Check::Data, data::interruptions),
     (Check::Moves, moves::shortfalls),
     (Check::LiveNodes, nodes::wrongly_marked),
     (Check::Restore, restore::unconfirmed_changes),

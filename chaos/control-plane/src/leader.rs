@@ -8,7 +8,7 @@ use quorate_apiserver::identity::MASTERS;
 use quorate_apiserver::{Fence, Identity, Server};
 use quorate_controllers::Informers;
 use quorate_env::{Env, Scope};
-use quorate_federation::hub::{self, Connect};
+use quorate_federation::hub::{self, Autoscaled, Connect};
 use quorate_federation::member;
 use quorate_raft_store::Store;
 use quorate_scheduler::profile::DEFAULT_NAME;
@@ -137,20 +137,21 @@ impl Term {
             None => quorate_scheduler::serve(settings, env.clone(), scope.child("scheduler")),
         };
         scope.spawn_lasting("scheduler", scheduler);
-        self.start_controllers(false, informers);
+        self.start_controllers(None, informers);
         let config = member::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
         scope.spawn_lasting("federation", member::run(config, env.clone(), scope.child("federation")));
     }
 
     fn start_hub(&self, connect: Connect) {
         let Self { scope, env, .. } = self;
-        self.start_controllers(true, None);
         let mut config = hub::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
         config.connect = connect;
+        self.start_controllers(Some(config.autoscaled.clone()), None);
         scope.spawn_lasting("federation", hub::run(config, env.clone(), scope.child("federation")));
     }
 
-    fn start_controllers(&self, is_hub: bool, informers: Option<Informers>) {
+    /// Only a hub has `autoscaled`.
+    fn start_controllers(&self, autoscaled: Option<Autoscaled>, informers: Option<Informers>) {
         let term = self.clone();
         let mut settings = quorate_controllers::Settings::new(
             self.user(CONTROLLERS_USER, &[]),
@@ -159,7 +160,10 @@ impl Term {
             self.parts.controller_metrics.clone(),
             "simulated".to_owned(),
         );
-        (settings.node_grace, settings.is_hub, settings.informers) = (NODE_GRACE, is_hub, informers);
+        (settings.node_grace, settings.is_hub, settings.informers) = (NODE_GRACE, autoscaled.is_some(), informers);
+        if let Some(autoscaled) = autoscaled {
+            settings.member_clusters = Some(Arc::new(move |namespace, name| autoscaled.clusters(namespace, name)));
+        }
         let scope = self.scope.child("controllers");
         let controllers = quorate_controllers::run_controllers(settings, self.env.clone(), scope);
         self.scope.spawn_lasting("controllers", controllers);

@@ -18,6 +18,7 @@ use crate::network::{Effect, Way};
 use crate::node::Node;
 use crate::plan::{FaultKind, Plan, Planned, pick};
 use crate::workload::AT_MOST_ONE;
+use crate::workload::adoption::DATABASE;
 use crate::world::{Cluster, World};
 
 const SLOW_SYNC: Duration = Duration::from_millis(600);
@@ -108,6 +109,8 @@ impl<'a> Nemesis<'a> {
             FaultKind::StallMembers | FaultKind::StallDisks => self.stall_members().await,
             FaultKind::Drain | FaultKind::DrainOntoUnready => self.report(self.drain().await),
             FaultKind::RestoreHub | FaultKind::RestoreHubUnconfirmed => self.report(self.restore_hub().await),
+            FaultKind::RenameCluster => self.report(self.rename().await),
+            FaultKind::LoseNodes => self.cut_power(&[], &self.cluster_running(DATABASE).nodes).await,
             FaultKind::RestartAgent | FaultKind::PauseAgent => self.stop_agent().await,
             FaultKind::DropInbound => self.impair(PartialFault::Inbound).await,
             FaultKind::DropOutbound => self.impair(PartialFault::Outbound).await,

@@ -12,6 +12,9 @@ pub(crate) const ACTIVE: Duration = Duration::from_secs(40);
 pub(crate) const NODE_GRACE: Duration = Duration::from_secs(20);
 /// One seed in this many has a hub and two member clusters.
 const FEDERATED_EVERY: u64 = 5;
+/// One more in this many has them, and adopts what a member already runs.
+const ADOPTION_EVERY: u64 = 10;
+const FIRST_ADOPTION: u64 = 7;
 /// One seed in this many has a QuotaPool.
 const RECLAIMS_EVERY: u64 = 3;
 /// One seed in this many has device claims.
@@ -42,6 +45,10 @@ const RESTORES: [Option<FaultKind>; 5] = {
 const DRAINS: [Option<FaultKind>; 9] = {
     use FaultKind::{Drain, DrainOntoUnready};
     [Some(DrainOntoUnready), Some(Drain), None, Some(Drain), Some(Drain), None, None, Some(DrainOntoUnready), None]
+};
+const OF_ADOPTION: [&[FaultKind]; 4] = {
+    use FaultKind::{IsolateCluster, LoseNodes, RenameCluster};
+    [&[RenameCluster, LoseNodes], &[RenameCluster], &[LoseNodes], &[IsolateCluster]]
 };
 const PARTIAL: [Option<FaultKind>; 11] = {
     use FaultKind::{BlockRuntime, DropInbound, DropLarge, DropOutbound, HangApply, LateAnswers};
@@ -109,6 +116,8 @@ pub enum Workload {
     Devices,
     /// Undos of a namespace whose StatefulSet has grown, and deletes the claims that it scales away.
     Undo,
+    /// A hub adopts an application with data from a member, scales it under a quota, and moves it away and back.
+    Adoption,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -171,6 +180,10 @@ pub enum FaultKind {
     HangApply,
     /// The answers to a member's requests are held back across an election.
     LateAnswers,
+    /// The member cluster with the adopted data leaves, and joins under another name.
+    RenameCluster,
+    /// All its nodes lose power for longer than their grace period.
+    LoseNodes,
 }
 
 #[derive(Clone, Debug)]
@@ -228,7 +241,7 @@ impl FaultKind {
     pub fn all() -> impl Iterator<Item = Self> {
         let assigned: BTreeSet<Self> =
             STALLS.into_iter().chain(RESTORES).chain(DRAINS).chain(PARTIAL).flatten().collect();
-        Self::ALL.into_iter().chain([Self::ClockStep]).chain(assigned)
+        Self::ALL.into_iter().chain([Self::ClockStep]).chain(assigned).chain([Self::RenameCluster, Self::LoseNodes])
     }
 
     pub(crate) fn is_partial(self) -> bool {
@@ -246,6 +259,8 @@ impl FaultKind {
             Self::IsolateNode | Self::IsolateCluster => (ACTIVE * 3 / 4, LONG),
             Self::DrainOntoUnready => return (Duration::ZERO, UNREADY),
             Self::Drain | Self::RestoreHub | Self::RestoreHubUnconfirmed => (ACTIVE / 2, ACTIVE / 4),
+            Self::RenameCluster => (ACTIVE * 3 / 4, SHORT),
+            Self::LoseNodes => (ACTIVE / 2, LONG),
             _ => (ACTIVE / 4, LONG),
         };
         (up_to(random, latest), least + up_to(random, DURATION_SPREAD))
@@ -265,7 +280,9 @@ impl Plan {
         let random = stream(seed, "plan");
         let is_federated = seed % FEDERATED_EVERY == FEDERATED_EVERY - 1;
         let mut workloads = BTreeSet::from([Workload::Registers]);
-        if is_federated {
+        if seed % ADOPTION_EVERY == FIRST_ADOPTION {
+            workloads = BTreeSet::from([Workload::Adoption]);
+        } else if is_federated {
             if seed / FEDERATED_EVERY % 2 == 1 {
                 workloads = BTreeSet::from([Workload::Moves, Workload::Claims]);
             } else {
@@ -306,7 +323,7 @@ impl Plan {
     }
 
     pub(crate) fn is_federated(&self) -> bool {
-        self.workloads.contains(&Workload::Moves)
+        self.workloads.contains(&Workload::Moves) || self.workloads.contains(&Workload::Adoption)
     }
 
     pub(crate) fn random(&self, part: &str) -> Random {
@@ -316,6 +333,11 @@ impl Plan {
 
 /// The faults that a seed has for certain.
 fn assigned(seed: u64, workloads: &BTreeSet<Workload>) -> Vec<FaultKind> {
+    if workloads.contains(&Workload::Adoption) {
+        let turn = usize::try_from(seed / ADOPTION_EVERY).unwrap_or_default();
+        return OF_ADOPTION[turn % OF_ADOPTION.len()].to_vec();
+    }
+
     let turn = |cycle: &[Option<FaultKind>], number: u64| {
         cycle[usize::try_from(number % cycle.len() as u64).unwrap_or_default()]
     };
@@ -377,7 +399,8 @@ mod tests {
         let has = |kind: &FaultKind| plans.iter().flat_map(|plan| &plan.faults).any(|fault| fault.kind == *kind);
         let missing: Vec<FaultKind> = FaultKind::all().skip(FaultKind::ALL.len()).filter(|kind| !has(kind)).collect();
         assert_eq!(missing, []);
-        for workload in [Workload::Federation, Workload::Moves, Workload::Claims, Workload::Stages] {
+        for workload in [Workload::Federation, Workload::Moves, Workload::Claims, Workload::Stages, Workload::Adoption]
+        {
             assert!(plans.iter().any(|plan| plan.workloads.contains(&workload)), "{workload:?}");
         }
     }

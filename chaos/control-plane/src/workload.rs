@@ -1,5 +1,6 @@
 //! What users deploy before the faults, and what they do while the faults last.
 
+pub(crate) mod adoption;
 mod claims;
 mod devices;
 mod manifests;
@@ -64,10 +65,13 @@ impl<'a> Users<'a> {
     /// Resolves when all that is deployed runs.
     pub(crate) async fn set_up(&self, plan: &Plan) -> anyhow::Result<()> {
         self.create(manifests::namespace(NAMESPACE)).await?;
+        if plan.workloads.contains(&Workload::Adoption) {
+            adoption::deploy_in_a_member(self, &plan.random("home")).await?;
+        }
         if plan.is_federated() {
             self.create(manifests::namespace(FEDERATION_NAMESPACE)).await?;
-            for object in MEMBER_CLUSTERS.into_iter().flat_map(manifests::member_cluster) {
-                self.create(object).await?;
+            for site in MEMBER_CLUSTERS {
+                join(self.admin, site, site).await?;
             }
         }
         if plan.workloads.contains(&Workload::Reclaims) {
@@ -84,14 +88,18 @@ impl<'a> Users<'a> {
         if plan.workloads.contains(&Workload::Packing) || plan.workloads.contains(&Workload::Devices) {
             self.start_second_scheduler(plan.random("second scheduler"))?;
         }
-        while !crate::check::has_converged(&self.context.recorder.history()) {
-            self.context.clock.sleep(SETTLED_POLL).await;
-        }
+        self.await_convergence().await;
         // It would not count as converged before its first slot.
         if plan.workloads.contains(&Workload::CronJob) {
             self.create(manifests::cron_job()).await?;
         }
         Ok(())
+    }
+
+    async fn await_convergence(&self) {
+        while !crate::check::has_converged(&self.context.recorder.history()) {
+            self.context.clock.sleep(SETTLED_POLL).await;
+        }
     }
 
     /// It races the leader's for the same nodes, and only the API server keeps the two from over-committing one.
@@ -127,7 +135,7 @@ impl<'a> Users<'a> {
 
     /// After the faults: corrects what cannot converge as it is.
     pub(crate) async fn clean_up(&self, plan: &Plan) {
-        if plan.is_federated()
+        if plan.workloads.contains(&Workload::Moves)
             && let Err(error) = moves::correct_placement(self).await
         {
             self.context.recorder.failure(format!("the Placement is not corrected: {error:#}"));
@@ -171,6 +179,7 @@ impl<'a> Users<'a> {
             Workload::Reclaims => reclaims::act(self, round).await?,
             Workload::Devices => devices::act(self, round).await?,
             Workload::Claims => claims::act(self, round, random).await?,
+            Workload::Adoption => Box::pin(adoption::act(self, round, random)).await?,
             Workload::Undo => Box::pin(undo::act(self, round, random)).await?,
             _ => {}
         }
@@ -230,6 +239,14 @@ impl<'a> Users<'a> {
     }
 }
 
+/// Joins the simulated cluster `site` to the hub as `name`.
+pub(crate) async fn join(hub: &User, name: &str, site: &str) -> anyhow::Result<()> {
+    for object in manifests::member_cluster(name, site) {
+        hub.create(&collection(&object), &object).await?;
+    }
+    Ok(())
+}
+
 fn path(object: &Value) -> String {
     format!("{}/{}", collection(object), name(object))
 }
@@ -254,6 +271,11 @@ fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
         Workload::Undo => undo::initial_objects(),
         Workload::Devices => devices::initial_objects(),
         Workload::Claims => claims::initial_objects(),
-        Workload::Packing | Workload::Gang | Workload::Job | Workload::CronJob | Workload::Owners => Vec::new(),
+        Workload::Packing
+        | Workload::Gang
+        | Workload::Job
+        | Workload::CronJob
+        | Workload::Owners
+        | Workload::Adoption => Vec::new(),
     }
 }

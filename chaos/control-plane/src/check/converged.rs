@@ -12,6 +12,7 @@ use crate::object::{
     text, uid,
 };
 use crate::workload::AT_MOST_ONE;
+use crate::workload::adoption::EXISTING;
 use crate::workload::stages::{FIRST_STAGE, is_bad_version};
 
 const ENDPOINT_SLICES: &str = "discovery.k8s.io/endpointslices";
@@ -31,7 +32,10 @@ pub(super) fn pending(history: &History) -> Vec<String> {
                 _ if is_hub_held && namespace(object) == AT_MOST_ONE => true,
                 // Nor is it rolled back from a version whose pods never start.
                 _ if is_hub_held && *cluster == FIRST_STAGE && is_bad_version(object) => true,
-                DEPLOYMENTS if *cluster == HUB => is_hub_held || is_propagated(history, object),
+                DEPLOYMENTS if *cluster == HUB => is_hub_held || is_propagated(history, resource, object),
+                STATEFUL_SETS if *cluster == HUB && namespace(object) == EXISTING => {
+                    is_propagated(history, resource, object)
+                }
                 // Where they have been, they stay.
                 CLAIMS | DATABASES | STATEFUL_SETS if *cluster == HUB => {
                     is_hub_held
@@ -79,6 +83,10 @@ fn is_settled(state: &State, resource: &str, object: &Value) -> bool {
         "policy/poddisruptionbudgets" => {
             number(&status["currentHealthy"]) == selected().filter(|pod| is_available(pod)).count()
         }
+        // Each has the name of its Deployment.
+        "autoscaling/horizontalpodautoscalers" => state
+            .get(DEPLOYMENTS, &key(object))
+            .is_some_and(|target| number(&target["spec"]["replicas"]) >= number(&spec["minReplicas"])),
         JOBS => condition(object, "Complete").is_some(),
         "batch/cronjobs" => status["lastScheduleTime"].is_string() && items(&status["active"]).is_empty(),
         QUOTAS => {
@@ -106,9 +114,9 @@ fn has_its_endpoints(state: &State, service: &Value) -> bool {
 }
 
 /// The copies have the template's replicas and version between them, and the hub knows.
-fn is_propagated(history: &History, template: &Value) -> bool {
+fn is_propagated(history: &History, resource: &str, template: &Value) -> bool {
     let members = history.member_clusters();
-    let copies: Vec<&Value> = members.filter_map(|(_, it)| it.state.get(DEPLOYMENTS, &key(template))).collect();
+    let copies: Vec<&Value> = members.filter_map(|(_, it)| it.state.get(resource, &key(template))).collect();
     let round = |object: &Value| object["spec"]["template"]["metadata"]["annotations"]["round"].clone();
     let wanted = number(&template["spec"]["replicas"]);
     copies.iter().map(|copy| number(&copy["spec"]["replicas"])).sum::<usize>() == wanted

@@ -518,3 +518,37 @@ fn a_device_has_one_claim_at_a_time() {
     assert_eq!(after((DEVICE_CLAIMS, deleted("a"))), NOTHING);
     assert_names(after(holding("a", "0")), "d/p/0 is allocated to n/a and to n/b");
 }
+
+/// The database is placed in each cluster at the first second, and runs from the next until the last.
+fn database_runs(runs: &[(&'static str, u64, u64)], spec: Value) -> History {
+    let mut history = History::default();
+    history.clusters.insert(HUB, log(vec![(PLACEMENTS, object("existing", &[("/spec", spec)]))]));
+
+    for &(name, placed, until) in runs {
+        let uid = placed.to_string();
+        let pod = json!({
+            "metadata": {"namespace": "existing", "name": "db-0", "uid": uid, "labels": {"app": "db"}},
+            "spec": {"restartPolicy": "Always", "volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]},
+        });
+        let cluster = history.clusters.entry(name).or_default();
+        cluster.append(placed, seconds(placed), PODS, "existing/db-0", Some(pod));
+        cluster.append(until, seconds(until), PODS, "existing/db-0", None);
+        history.containers.insert(uid.clone(), Container { cluster: name, ..container(&uid, name, placed + 1, until) });
+    }
+    history
+}
+
+#[test]
+fn a_pod_leaves_its_data_only_if_the_placement_allows_it() {
+    let runs = [("east", 1, 12), ("west", 10, 22), ("east", 20, 30)];
+    let moves = json!({"moveClaims": true});
+    let reuses = json!({"moveClaims": true, "reuseClaims": true});
+
+    assert_names(data::wrong_starts(&database_runs(&runs[..2], json!({}))), "11s on the empty claim");
+    assert_names(data::wrong_starts(&database_runs(&runs, moves.clone())), "21s on the outdated claim");
+    assert_eq!(data::wrong_starts(&database_runs(&runs, reuses)), NOTHING);
+    assert_eq!(data::wrong_starts(&database_runs(&[runs[0], runs[2]], json!({}))), NOTHING);
+
+    assert_names(data::interruptions(&database_runs(&runs[..1], json!({}))), "deleted at 12");
+    assert_eq!(data::interruptions(&database_runs(&runs, moves)), NOTHING);
+}

@@ -1,4 +1,4 @@
-//! What an administrator does to a federation: drains, and restores of the hub.
+//! What an administrator does to a federation: drains, renames, and restores of the hub.
 
 use std::io::Write;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use crate::history::{CLUSTERS, CONFIG_MAPS, HUB, RESTORE_REPORT, Restore};
 use crate::object::{items, text};
 use crate::plan::FaultKind;
 use crate::user::User;
-use crate::workload::SHOP;
+use crate::workload::adoption::{DATABASE, is_adopted};
+use crate::workload::{SHOP, join};
 use crate::world::{Cluster, Context, World};
 
 const RETRY: Duration = Duration::from_secs(1);
@@ -40,6 +41,32 @@ impl Nemesis<'_> {
         try_join_all(cordoned().map(|cluster| set_cordoned(cluster, false))).await?;
         set_drained(self.world, drained, false).await?;
         Ok(Some(drained.name.to_owned()))
+    }
+
+    /// Waits for the adoption, since a hub cannot know of data in a cluster that has left before.
+    pub(super) async fn rename(&self) -> anyhow::Result<Evidence> {
+        let Context { clock, recorder, .. } = &self.world.context;
+        let admin = &self.world.clusters[0].admin;
+        let site = self.cluster_running(DATABASE).name;
+        let has_left = || recorder.cluster(HUB).state.get(CLUSTERS, site).is_none();
+
+        let mut is_leaving = false;
+        for _ in 0..ATTEMPTS_MAX {
+            if has_left() {
+                self.wait().await;
+                // Names break ties, so the two clusters change their order.
+                let name = if site == "east" { "zurich" } else { "austin" };
+                join(admin, name, site).await?;
+                return Ok(Some(format!("{site} to {name}")));
+            }
+
+            is_leaving |= is_adopted(&recorder.cluster(site).state);
+            if is_leaving {
+                admin.send(Method::DELETE, &format!("/apis/{FEDERATION}/clusters/{site}"), &Value::Null).await;
+            }
+            clock.sleep(RETRY).await;
+        }
+        bail!("{site} {}", if is_leaving { "does not leave" } else { "is not adopted" })
     }
 
     /// The backup is as old as the fault lasts.

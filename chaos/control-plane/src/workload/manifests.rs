@@ -7,6 +7,8 @@ use super::{AT_MOST_ONE, DIVIDED, LIMITED, NAMESPACE, SECOND_SCHEDULER};
 use crate::object::{self, text};
 
 pub(super) const GANG_SIZE: u32 = 3;
+/// On a Cluster: the simulated cluster behind it, whatever name it has joined under.
+pub(super) const SITE_LABEL: &str = "site";
 
 /// The path under which the object is created.
 pub(super) fn collection(object: &Value) -> String {
@@ -160,10 +162,13 @@ pub(super) fn limited_pod(round: u32, number: usize) -> Value {
 }
 
 /// Its Secret and its Cluster.
-pub(super) fn member_cluster(name: &str) -> [Value; 2] {
+pub(super) fn member_cluster(name: &str, site: &str) -> [Value; 2] {
     let mut secret = object("v1", "Secret", FEDERATION_NAMESPACE, name, Value::Null);
-    secret["stringData"] = json!({KUBECONFIG_KEY: name});
-    [secret, object(FEDERATION, "Cluster", "", name, json!({"mode": "Direct", "secretRef": {"name": name}}))]
+    secret["stringData"] = json!({KUBECONFIG_KEY: site});
+
+    let mut cluster = object(FEDERATION, "Cluster", "", name, json!({"mode": "Direct", "secretRef": {"name": name}}));
+    cluster["metadata"]["labels"] = json!({SITE_LABEL: site});
+    [secret, cluster]
 }
 
 /// The hub fails over long before the Lease ends, so only the Lease keeps the new copy waiting.
