@@ -24,7 +24,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `kind`, `metrics`, `queue`
+//! 1. `kind`, `metrics`, `queue`, `selection`
 //! 2. `discovery`, `objects`, `plan`
 //! 3. `census`, `failures`, `informer`
 //! 4. `executor`, `settings`
@@ -46,6 +46,7 @@ pub mod metrics;
 mod objects;
 mod plan;
 pub mod queue;
+mod selection;
 mod settings;
 #[cfg(test)]
 mod testing;
@@ -57,6 +58,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 
+use crate::builtin::garbage::Collection;
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{Config, Options, run, run_on_hub, run_with};
 pub use crate::compat::{action, cache, controller, execute, notes, observe, projection, resource, runner};
@@ -65,6 +67,8 @@ use crate::grace::Grace;
 pub use crate::informer::Informers;
 use crate::informer::Listener;
 pub use crate::metrics::Metrics;
+#[doc(hidden)]
+pub use crate::selection::Selection;
 pub use crate::settings::{ClientFor, DEFAULT_NODE_GRACE, MemberClusters, Settings};
 
 /// Runs the controllers until the scope is cancelled. The caller starts them where they may act, and only there.
@@ -74,17 +78,30 @@ pub fn run_controllers(settings: Settings, env: Env, scope: Scope) -> BoxFuture<
         let cache = Arc::clone(&informers.cache);
         let grace = Grace::new((settings.client_for)(grace::ACCOUNT), env.clock.clone());
         grace.start(&cache, &scope);
+
+        let selection = &settings.selection;
         let start = |controller| Arc::new(ControllerLoop::new(controller, &settings, &env, &scope));
-        let mut loops: Vec<_> = builtin::all(&settings, &env).into_iter().map(start).collect();
-        loops.push(builtin::resourcequota::control_loop(&settings, &env, &scope));
-        let collector = builtin::garbage::Collection::new(&settings, &cache, &env, &scope);
+        let selected = builtin::all(&settings, &env).into_iter().filter(|own| selection.includes_loop(own.name()));
+        let mut loops: Vec<_> = selected.map(start).collect();
+        if selection.includes("resourcequota") {
+            loops.push(builtin::resourcequota::control_loop(&settings, &env, &scope));
+        }
+        let collector =
+            selection.includes("garbage-collector").then(|| Collection::new(&settings, &cache, &env, &scope));
+
         let listener: Listener = {
-            let (cache, loops) = (Arc::clone(&cache), [&loops[..], &[collector.control_loop()]].concat());
+            let cache = Arc::clone(&cache);
+            let loops: Vec<_> = loops.iter().cloned().chain(collector.as_ref().map(Collection::control_loop)).collect();
             Arc::new(move |change| loops.iter().for_each(|own| own.notify(&cache, change)))
         };
         informers.attach(listener).await;
-        builtin::migration::start(&settings, &env, &scope);
-        collector.start(&scope);
+
+        if selection.includes("storage-version-migrator") {
+            builtin::migration::start(&settings, &env, &scope);
+        }
+        if let Some(collector) = collector {
+            collector.start(&scope);
+        }
         for own in loops {
             scope.spawn_lasting(&format!("{own:?}"), own.work(Arc::clone(&cache), grace.clone(), scope.clone()));
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::informer::Informers;
 use crate::metrics::Metrics;
+use crate::selection::Selection;
 
 /// Upstream's default for [`Settings::node_grace`], and what nodes are built for.
 pub const DEFAULT_NODE_GRACE: Duration = Duration::from_secs(40);
@@ -50,6 +51,8 @@ pub struct Settings {
     pub without_forced_detach: bool,
     /// A cache that shows every write of earlier leaders. Without it, the controllers begin with lists.
     pub informers: Option<Informers>,
+    #[doc(hidden)]
+    pub selection: Selection,
 }
 
 impl Settings {
@@ -76,6 +79,7 @@ impl Settings {
             zone_failover: false,
             without_forced_detach: false,
             informers: None,
+            selection: Selection::default(),
         }
     }
 }

@@ -15,6 +15,7 @@ mod garbage;
 mod jobs;
 mod leader;
 mod scenes;
+mod selection;
 mod stalls;
 mod statefulsets;
 mod throttling;
