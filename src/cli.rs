@@ -80,6 +80,8 @@ pub(crate) enum Command {
     Pki(PkiCommand),
     /// Balance connections to a loopback address over the live members.
     Balancer(Balancer),
+    /// Write a directory for KUBEBUILDER_ASSETS, on which envtest suites run, and print its path.
+    Envtest(command::envtest::Envtest),
     /// Print the completion script of a shell.
     Completion { shell: Shell },
     /// Print version, commit and feature level.

@@ -4,6 +4,7 @@ pub(crate) mod balancer;
 pub(crate) mod cni;
 pub(crate) mod console;
 pub(crate) mod doctor;
+pub(crate) mod envtest;
 pub(crate) mod federation;
 pub(crate) mod history;
 pub(crate) mod install;

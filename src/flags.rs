@@ -12,6 +12,8 @@ pub(crate) mod default_paths;
 pub(crate) mod encryption;
 pub(crate) mod endpoints;
 pub(crate) mod etcd_api;
+pub(crate) mod kubeconfig;
+pub(crate) mod listen;
 mod node_fleet;
 mod node_network;
 mod node_paths;
@@ -37,6 +39,11 @@ use quorate_apiserver::admission::node_may_label;
 const HTTPS: &str = "https://";
 /// Nobody waits or keeps anything longer, and clocks can still add it.
 const DURATION_MAX: Duration = Duration::from_hours(10 * 365 * 24);
+
+/// Adds what all commands share to their derived definitions.
+pub(crate) fn complete(command: clap::Command) -> clap::Command {
+    kubeconfig::with_context(listen::in_addresses(command))
+}
 
 pub(crate) fn refuse(flag: &str, value: &str, wrong: &[String]) -> anyhow::Result<()> {
     match wrong {

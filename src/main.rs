@@ -44,6 +44,9 @@ fn main() -> ExitCode {
         Some(word) if word == quorate_node::dns::standby::ARGUMENT => return quorate_node::dns::standby::main(),
         Some(word) if word == quorate_backup::scratch::ARGUMENT => return quorate_backup::scratch::main(),
         Some(word) if word == trial::ARGUMENT => return finish(replace::supervise(), &Origins::default()),
+        Some(word) if word == quorate_operations::envtest::ARGUMENT => {
+            return finish(command::envtest::stand_in(), &Origins::default());
+        }
         _ => {}
     }
     let variables =
@@ -113,6 +116,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Reschedule(flags) => command::reschedule::run(&flags),
         Command::Install(flags) => command::install::run(&flags),
         Command::Balancer(flags) => command::balancer::run(&flags),
+        Command::Envtest(flags) => command::envtest::run(&flags),
         Command::Completion { shell } => cli::completion::run(shell),
         Command::Version => Ok(command::print(&process::version::describe())?),
     }

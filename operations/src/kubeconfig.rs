@@ -1,6 +1,9 @@
 //! Loads the kubeconfig that a command connects with, and writes those that a PKI directory issues.
 
 pub mod admin;
+pub mod damage;
+pub mod names;
+pub mod search;
 
 use std::path::Path;
 
@@ -14,7 +17,7 @@ pub const CLUSTER: &str = "quorate";
 pub const USER: &str = "kubernetes-admin";
 
 pub fn load(path: &Path) -> anyhow::Result<Kubeconfig> {
-    let text = std::fs::read_to_string(path)?;
+    let text = damage::read_text(path)?;
     // The library's error quotes the lines around the mistake, which may hold a key or a token.
     Kubeconfig::read_from(path).map_err(|_quoting| anyhow!(problem(&text)))
 }
@@ -24,12 +27,7 @@ pub fn render(pki: &Pki, server: &str, user: &str, leaf: &Leaf) -> String {
     kubeconfig(CLUSTER, &server, pki.cluster().pem(), user, leaf)
 }
 
-/// Writes the administrator's kubeconfig for `server`, readable by its owner only.
-/// `flag` is what named `path`.
-pub fn write(pki: &Pki, server: &str, flag: &str, path: &Path, env: &Env) -> anyhow::Result<()> {
-    save(&render(pki, server, USER, &pki.admin()?), flag, path, env)
-}
-
+/// Writes a file that only its owner can read. `flag` is what named `path`.
 pub fn save(text: &str, flag: &str, path: &Path, env: &Env) -> anyhow::Result<()> {
     write_private(path, text.as_bytes(), env).with_context(|| {
         let path = path.display();

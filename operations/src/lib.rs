@@ -1,5 +1,5 @@
 //! What an operator does with a cluster, and what a member does for its operator: upgrades, undo, migration from and to
-//! etcd, startup manifests, status and health warnings, kubeconfigs, and the virtual IP.
+//! etcd, startup manifests, status and health warnings, kubeconfigs, the virtual IP, and the stand-in for envtest.
 //!
 //! Internal: the `quorate` binary uses this crate. It is not offered to other programs, and may change in any release.
 //!
@@ -19,13 +19,14 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `backup_age`, `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `virtual_ip`
+//! 1. `backup_age`, `envtest`, `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `virtual_ip`
 //! 2. `volumes`
 //! 3. `health`, `status`, `undo`
 //! 4. `upgrade`
 
 #[doc(hidden)]
 pub mod backup_age;
+pub mod envtest;
 pub mod health;
 pub mod kubeconfig;
 pub mod manifests;

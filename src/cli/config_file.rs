@@ -120,7 +120,7 @@ struct Known(Vec<Arg>);
 
 impl Known {
     fn of(command: &str) -> Self {
-        let cli = Cli::command();
+        let cli = crate::flags::complete(Cli::command());
         Self(cli.find_subcommand(command).map_or_else(Vec::new, |found| found.get_arguments().cloned().collect()))
     }
 
@@ -254,7 +254,10 @@ mod tests {
         for (line, refusal) in [
             ("witness: maybe", "witness: expected true or false, not \"maybe\""),
             ("log-format: xml", "log-format: invalid value \"xml\": expected one of text, json"),
-            ("listen: here", "listen: invalid value \"here\": invalid socket address syntax"),
+            (
+                "listen: here",
+                "listen: invalid value \"here\": expected an IP address and a port, such as 127.0.0.1:6443 or [::1]:6443",
+            ),
         ] {
             assert_eq!(flags(&format!("name: a\n{line}")).unwrap_err(), format!("--config q.yaml: line 2: {refusal}"));
         }

@@ -1,5 +1,6 @@
 //! The layout of help: `-h` shows the common flags by topic, `--help` shows all of them.
 
+mod groups;
 #[cfg(test)]
 mod reference;
 
@@ -55,9 +56,9 @@ const COMMON: [&str; 28] = [
     "zone",
 ];
 
-/// The command line with its help laid out. It parses exactly as [`Cli`] does.
+/// The command line with its help laid out.
 pub(crate) fn command() -> Command {
-    LONG_RUNNING.into_iter().fold(Cli::command(), |cli, name| {
+    LONG_RUNNING.into_iter().fold(groups::apply(crate::flags::complete(Cli::command())), |cli, name| {
         cli.mut_subcommand(name, |command| {
             let hint = format!("These are the common flags; `quorate {name} --help` lists all of them.");
             command.after_help(hint).after_long_help("").mut_args(|arg| lay_out(name, arg))

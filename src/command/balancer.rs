@@ -23,7 +23,7 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
         let probe = Probe::ready(quorate_apiserver::pki::tls::unverified_client()?);
         let config = balancer::Config { listen: flags.listen, members: members.clone(), probe };
         let credentials = match &flags.kubeconfig {
-            Some(path) => Some(command::token::configure(path).await?),
+            Some(path) => Some(command::token::configure(Some(path)).await?),
             None => failover::inherited_credentials().await?,
         };
         let handle = balancer::start(config, &env, &scope).await?;

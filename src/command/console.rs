@@ -11,14 +11,14 @@ use quorate_env::{Env, Scope};
 use quorate_scheduler::WhyError;
 
 use crate::command;
+use crate::flags;
 use crate::flags::commands::LogFormat;
-use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::report_unfinished;
 
 #[derive(Debug, Args)]
 pub(crate) struct Console {
-    /// The cluster or hub to show [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster or hub to show [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Show only this namespace, for a user without rights to the others.
@@ -41,10 +41,10 @@ pub(crate) fn run(flags: &Console) -> anyhow::Result<()> {
     }
     logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on_all(async {
-        let path = default_paths::kubeconfig(flags.kubeconfig.as_deref())?;
-        let mut config = quorate_console::Config::new(command::token::configure(&path).await?, flags.listen, explain);
+        let path = flags.kubeconfig.as_deref();
+        let mut config = quorate_console::Config::new(command::token::configure(path).await?, flags.listen, explain);
         config.namespace.clone_from(&flags.namespace);
-        if let Some(context) = quorate_operations::kubeconfig::load(&path)?.current_context {
+        if let Some(context) = flags::kubeconfig::load(path)?.current_context {
             config.title = context;
         }
         let (env, scope) = (Env::real(), Scope::root("console"));

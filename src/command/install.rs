@@ -16,7 +16,7 @@ pub(crate) struct Install {
     /// Print the CustomResourceDefinitions instead of applying them.
     #[arg(long)]
     print: bool,
-    /// The cluster to change [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster to change [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

@@ -7,7 +7,7 @@ use quorate_api::kubeconfig::Section;
 use quorate_apiserver::identity::CLUSTER_ADMINS;
 use quorate_apiserver::pki::Pki;
 use quorate_env::Env;
-use quorate_operations::kubeconfig::{CLUSTER, USER, render, save};
+use quorate_operations::kubeconfig::{CLUSTER, USER, names, render, save};
 
 use crate::flags::commands::Kubeconfig;
 use crate::flags::default_paths;
@@ -29,10 +29,13 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         None => (USER, vec![CLUSTER_ADMINS.to_owned()]),
     };
     let leaf = pki.cluster().issue_user(user, &groups, flags.ttl, &env)?;
-    let text = match &crate::flags::addresses("--failover", &flags.failover)?[..] {
+    let mut text = match &crate::flags::addresses("--failover", &flags.failover)?[..] {
         [] => render(&pki, &flags.server, user, &leaf),
         members => crate::client::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf),
     };
+    if let Some(name) = &flags.name {
+        text = names::with_name(&text, name)?;
+    }
     match &flags.out {
         Some(path) => save(&text, "--out", path, &env),
         None => Ok(super::print(&text)?),
@@ -65,8 +68,11 @@ fn others_in(text: &str) -> Option<String> {
     if !held.has(Section::Cluster) {
         return Some("what is".to_owned());
     }
-    let others: Vec<&str> =
-        held.entries(Section::Cluster).map(|(name, _)| name).filter(|name| *name != CLUSTER).collect();
+    let mut others: Vec<&str> = held.entries(Section::Cluster).map(|(name, _)| name).collect();
+    // A merged file has several of ours, and only one is being replaced.
+    if let Some(replaced) = others.iter().position(|name| names::is_ours(name)) {
+        others.remove(replaced);
+    }
     (!others.is_empty()).then(|| format!("cluster {}", others.join(", ")))
 }
 
@@ -82,6 +88,7 @@ mod tests {
         };
         assert_eq!([of(&[]), of(&["quorate"])], [None, None]);
         assert_eq!(of(&["quorate", "work", "home"]).as_deref(), Some("cluster work, home"));
+        assert_eq!(of(&["quorate/eu", "quorate/us"]).as_deref(), Some("cluster quorate/us"));
         assert_eq!(["", "a letter"].map(others_in), [None, Some("what is".to_owned())]);
     }
 }

@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use crate::command;
 use crate::flags::commands::{Client, Output};
-use crate::flags::default_paths;
 
 const PATH: &str = "/quorate/v1/pod-ranges";
 
@@ -36,7 +35,7 @@ pub(crate) fn run(task: &PodRanges) -> anyhow::Result<()> {
         }
     };
     command::block_on(async {
-        let config = command::token::configure(&default_paths::kubeconfig(flags.kubeconfig.as_deref())?).await?;
+        let config = command::token::configure(flags.kubeconfig.as_deref()).await?;
         let answer = client::Client::new(kube::Client::try_from(config)?, Env::real()).request(&request).await;
         let ranges = answer.map_err(|error| match error.code() {
             Some(404) => anyhow::anyhow!("the member runs a release without this command; upgrade it"),

@@ -72,7 +72,7 @@ pub(crate) struct Reschedule {
     /// Those of them whose profile packs. Their pods are neither spread by default nor balanced.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     packing_schedulers: Vec<String>,
-    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

@@ -45,7 +45,7 @@ pub(crate) struct Restore {
     /// Only show the plan.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// The cluster [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

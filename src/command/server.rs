@@ -16,6 +16,9 @@ use crate::run::control_plane::{self, ControlPlane, Membership};
 use crate::run::manifests;
 
 pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
+    let mut flags = flags.clone();
+    let _reserved = flags::listen::reserve_port(&mut flags.api.listen)?;
+    let flags = &flags;
     let membership = membership(flags)?;
     let machine = replace::machine(&flags.common, Role::Member)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
@@ -36,7 +39,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         upgrade::member::serve(&control_plane.server, machine, None);
         let server =
             format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
-        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, flags.kubeconfig.as_deref(), &env)?;
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, None, flags.kubeconfig.as_deref(), &env)?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             never = kubeconfig => match never {},
@@ -66,6 +69,7 @@ fn check_witness(flags: &Server) -> anyhow::Result<()> {
         ("--kubeconfig", flags.kubeconfig.is_some()),
         ("--advertise", flags.advertise.is_some()),
         ("--allow-upgrades", flags.common.allow_upgrades),
+        ("--controllers", flags.api.controllers.is_some()),
         ("--manifests", flags.api.manifests.is_some()),
         ("--virtual-ip", flags.api.virtual_ip.is_some()),
         ("--tls-san", !flags.api.tls_san.is_empty()),

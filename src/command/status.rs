@@ -3,15 +3,22 @@
 mod can_lose;
 mod fresh;
 
+use std::time::Duration;
+
 use quorate_env::{Clock, Env};
 use quorate_operations::status::{ask, ask_member, render};
+use quorate_reflector::client::{Client, Request};
 
 use crate::command;
 use crate::flags::commands::{Output, Status as Flags};
 
+/// A cluster without a quorum must still show its status promptly.
+const HUB_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
     let text = command::block_on(async {
         let clock = Clock::real();
+        let mut footer = "";
         let status = if flags.store.is_empty() {
             let (client, _ca) = command::token::connect(&flags.client).await?;
             if !flags.can_lose.is_empty() {
@@ -21,14 +28,23 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
             if !flags.can_lose.is_empty() {
                 return can_lose::answer(client, &status, &flags.can_lose, Env::real()).await;
             }
+            if is_hub(client).await {
+                footer = "\nThis is a federation hub; `quorate federation status` shows its clusters.\n";
+            }
             status
         } else {
             flags.store.first(async |url| ask_member(&flags.store.client(url)?, &clock).await).await?
         };
         Ok(match flags.client.output {
             Output::Json => serde_json::to_string_pretty(&status)? + "\n",
-            Output::Text => render(&status),
+            Output::Text => render(&status) + footer,
         })
     })?;
     Ok(command::print(&text)?)
+}
+
+async fn is_hub(client: kube::Client) -> bool {
+    let request = Request::get(quorate_federation::cluster::PATH).query("limit", "1").timeout(HUB_PROBE_TIMEOUT);
+
+    Client::new(client, Env::real()).attempt(&request).await.is_ok()
 }

@@ -68,7 +68,7 @@ pub(crate) struct SupportBundle {
     /// Log files to add, beside the journal of the units quorate*; the last 2 MiB of each.
     #[arg(long, value_name = "FILE")]
     log: Vec<PathBuf>,
-    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

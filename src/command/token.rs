@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use kube::config::KubeConfigOptions;
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_apiserver::authenticate::bootstrap_token;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver::pki;
@@ -14,7 +15,7 @@ use quorate_env::Env;
 
 use crate::command;
 use crate::flags::commands::{Client, Output, Token as TokenCommand};
-use crate::flags::default_paths;
+use crate::flags::kubeconfig;
 
 const NAMESPACE: &str = "kube-system";
 const SECONDS_PER_HOUR: u64 = 3600;
@@ -143,20 +144,20 @@ pub(crate) async fn create(
 
 /// A client from a kubeconfig, and the digest of the authority that it trusts.
 pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, String)> {
-    let path = default_paths::kubeconfig(flags.kubeconfig.as_deref())?;
-    let config = configure(&path).await?;
+    let files = kubeconfig::files(flags.kubeconfig.as_deref())?;
+    let config = configure(flags.kubeconfig.as_deref()).await?;
     let authorities = config.root_cert.clone().unwrap_or_default();
-    let first = authorities.first().with_context(|| format!("{}: no certificate authority", path.display()))?;
+    let first = authorities.first().with_context(|| format!("{files}: no certificate authority"))?;
     let ca_hash = pki::digest(first);
     Ok((kube::Client::try_from(config)?, ca_hash))
 }
 
-/// The settings of a client, from the current context of a kubeconfig.
-pub(crate) async fn configure(path: &Path) -> anyhow::Result<kube::Config> {
-    let hint = || format!("{}: name the cluster's kubeconfig with --kubeconfig", path.display());
-    let file = quorate_operations::kubeconfig::load(path).with_context(hint)?;
-    let names_proxy =
-        file.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|own| own.proxy_url.is_some());
+/// The settings of a client. `flag` is the value of `--kubeconfig`.
+pub(crate) async fn configure(flag: Option<&Path>) -> anyhow::Result<kube::Config> {
+    let files = kubeconfig::files(flag)?;
+    let hint = || format!("{files}: name the cluster's kubeconfig with --kubeconfig");
+    let file = files.load(kubeconfig::context())?;
+    let names_proxy = Kubeconfig::from(serde_json::to_value(&file)?).current(Section::Cluster)["proxy-url"].is_string();
     let mut config =
         kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(hint)?;
     // Members wait for a leader themselves. Whoever types a command is told that there is none.

@@ -26,7 +26,9 @@ use crate::run::node_agent::{self, Place};
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 
 pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
-    let flags = &with_node_address(flags)?;
+    let mut flags = with_node_address(flags)?;
+    let _reserved = flags::listen::reserve_port(&mut flags.api.listen)?;
+    let flags = &flags;
     let place = Home::new(flags)?;
     let machine = replace::machine(&flags.common, Role::Member)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
@@ -41,7 +43,8 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
             .then(|| OwnNode { name: place.name.clone(), keeps_pods: node_agent::keeps_pods(&flags.node) });
         upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
-        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
+        let context = Some(place.context(flags));
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, context, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
@@ -98,6 +101,14 @@ impl Home {
             node_agent::check_unused(&flags.node)?;
         }
         Ok(Self { name: default_paths::name(flags.name.as_deref())?, data_dir, kubeconfig })
+    }
+
+    /// The cluster's name in its kubeconfig. The host name would be the same for all clusters of a machine.
+    fn context(&self, flags: &Up) -> String {
+        let directory = self.data_dir.file_name().and_then(|name| name.to_str());
+        let name = flags.name.as_deref().or(directory).filter(|_| !kubeconfig::names::is_unnamed(&self.kubeconfig));
+
+        name.unwrap_or(kubeconfig::CLUSTER).to_owned()
     }
 
     /// Pods reach the API at the node's address, so it is served there too when there are real pods.

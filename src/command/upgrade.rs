@@ -10,7 +10,6 @@ use quorate_env::{Clock, Env};
 use quorate_operations::upgrade::rollout::{self, Frontend, Options, Task};
 
 use crate::command;
-use crate::flags::default_paths;
 use crate::process::shutdown;
 
 #[derive(Debug, Args)]
@@ -43,7 +42,7 @@ pub(crate) struct Upgrade {
     /// Do not wait for the pods of Jobs and those with restartPolicy Never, which lose their work then.
     #[arg(long, conflicts_with_all = ["hold", "finish"])]
     interrupt_jobs: bool,
-    /// The cluster, and an administrator's credentials [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster, and an administrator's credentials [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }
@@ -58,7 +57,7 @@ pub(crate) fn run(flags: &Upgrade) -> anyhow::Result<()> {
 
     command::block_on(async {
         let env = Env::real();
-        let config = command::token::configure(&default_paths::kubeconfig(flags.kubeconfig.as_deref())?).await?;
+        let config = command::token::configure(flags.kubeconfig.as_deref()).await?;
         let options = Options {
             machines: flags.machines.clone(),
             timeout: flags.timeout,

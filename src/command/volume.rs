@@ -47,7 +47,7 @@ struct Change {
     /// Only show the plan.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// The cluster [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

@@ -21,7 +21,7 @@ pub(crate) struct Why {
     /// Print only the names of the nodes that it fits on.
     #[arg(long)]
     nodes: bool,
-    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

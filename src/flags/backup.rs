@@ -147,7 +147,7 @@ pub(crate) struct Save {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// The cluster whose store is saved; an administrator's rights are needed [default: $KUBECONFIG, else
-    /// DATA-DIR/kubeconfig].
+    /// DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     #[command(flatten)]

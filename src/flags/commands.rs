@@ -89,7 +89,7 @@ pub(crate) struct ApiFlags {
     /// is a hub or an ordinary cluster for life.
     #[arg(long)]
     pub hub: bool,
-    /// The API server's address; `up` also listens on the node's address, for its pods.
+    /// The API server's address; `up` also listens on the node's address, for its pods. Port 0 takes a free one.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
     pub listen: SocketAddr,
     /// An unused IPv4 address of the members' LAN, at which the leader serves the API too; the same on all members.
@@ -152,6 +152,9 @@ pub(crate) struct ApiFlags {
     /// Parts to leave out, so that upstream's can take their place; routes are those from this member to pods and Services.
     #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
     pub without: Vec<Part>,
+    /// The controllers to run, as in garbage-collector,namespace or *,-cronjob; the same on all members [default: all].
+    #[arg(long, value_name = "NAMES", value_parser = quorate_controllers::Selection::parse)]
+    pub controllers: Option<quorate_controllers::Selection>,
     #[command(flatten)]
     pub scheduler: crate::flags::scheduler::SchedulerFlags,
     /// Concurrent requests; with --max-mutating-requests-inflight, the seats that the priority levels share.
@@ -351,7 +354,7 @@ pub(crate) enum SimulatedAccess {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Client {
-    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
@@ -423,6 +426,9 @@ pub(crate) struct Kubeconfig {
     /// Survive the death of any of these members, through a balancer that the kubeconfig starts on demand.
     #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', conflicts_with = "server")]
     pub failover: Vec<String>,
+    /// A name for the cluster and a further context, so that the file can be merged with those of other clusters.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub name: Option<String>,
     /// Where to write it [default: standard output].
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
@@ -450,7 +456,7 @@ pub(crate) enum Member {
     },
     /// Print a token with which one machine can join as a member within an hour. It hands out the keys of the CAs.
     Token {
-        /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+        /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
         #[arg(long, value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
     },

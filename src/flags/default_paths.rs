@@ -63,20 +63,6 @@ pub(crate) fn check_writable(flag: &str, path: &Path, data_dir: &Path) -> anyhow
     bail!("{flag} {shown}: there is no directory {}; make it, or name another file", parent.display())
 }
 
-/// `--kubeconfig`, else $KUBECONFIG, else the one in the data directory.
-pub(crate) fn kubeconfig(flag: Option<&Path>) -> anyhow::Result<PathBuf> {
-    if let Some(path) = flag {
-        return Ok(path.to_owned());
-    }
-    match std::env::var_os("KUBECONFIG") {
-        Some(path) if std::env::split_paths(&path).count() > 1 && !Path::new(&path).exists() => {
-            bail!("KUBECONFIG lists several files, which only kubectl merges; name one with --kubeconfig")
-        }
-        Some(path) if !path.is_empty() => Ok(PathBuf::from(path)),
-        _ => Ok(data_dir(None)?.join("kubeconfig")),
-    }
-}
-
 /// Where others reach what listens on `listen`: for all addresses of the machine, the one that its default route uses.
 pub(crate) fn advertised(listen: SocketAddr, is_ipv6_only: bool) -> anyhow::Result<SocketAddr> {
     if !listen.ip().is_unspecified() {

@@ -18,6 +18,19 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn flags(text: &str) -> Result<Flags, String> {
+    // Text copied from a web page has them. YAML takes one for a letter, and finds a mistake only further on.
+    let hides_key = |line: &str| {
+        let line = line.split('#').next().unwrap_or_default();
+        line.split_once(':').is_some_and(|(key, value)| key.contains('\u{a0}') || value.starts_with('\u{a0}'))
+    };
+
+    read(text).map_err(|error| match text.lines().position(hides_key) {
+        Some(index) => format!("line {}: there is a non-breaking space; replace it with a plain one", index + 1),
+        None => error,
+    })
+}
+
+fn read(text: &str) -> Result<Flags, String> {
     let root = config_file::tree(text).map_err(|error| match &error.cause {
         Cause::RepeatedKey { key, .. } => format!("line {}: {key} is given twice; remove one", error.line),
         Cause::NotAKey => format!("line {}: expected a flag name", error.line),

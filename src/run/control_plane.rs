@@ -185,6 +185,10 @@ impl ControlPlane {
         metrics: &prometheus::Registry,
         env: &Env,
     ) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            flags.controllers.is_none() || !is_without(&flags.without, Part::Controllers),
+            "--controllers: none would run with --without controllers; leave out one of the two"
+        );
         let flags = &rehearsal::adapt(flags, &membership.data_dir, &pki_dir(flags, &membership))?;
         let cluster = settings(flags, membership.advertise)?;
         anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");

@@ -8,7 +8,7 @@ use quorate_apiserver::authenticate::legacy;
 use quorate_apiserver::pki::Pki;
 use quorate_apiserver::server::Server;
 use quorate_apiserver::{Fence, Identity};
-use quorate_controllers::{Informers, MemberClusters};
+use quorate_controllers::{Informers, MemberClusters, Selection};
 use quorate_env::{Backoff, Env, Scope};
 use quorate_federation::{hub, member};
 use quorate_raft_store::{Leadership, Store};
@@ -70,6 +70,7 @@ struct Parts {
     clients: ClientMetrics,
     profiles: Vec<quorate_scheduler::profile::Profile>,
     controllers: Option<quorate_controllers::metrics::Metrics>,
+    selection: Selection,
     cluster_ca_pem: String,
     /// Present on a hub.
     hub: Option<HubRoutes>,
@@ -103,6 +104,7 @@ pub(crate) fn start(
         controllers: with(Part::Controllers)
             .then(|| quorate_controllers::metrics::Metrics::register(metrics))
             .transpose()?,
+        selection: flags.controllers.clone().unwrap_or_default(),
         latencies: Latencies::register(metrics)?,
         clients: ClientMetrics::register(metrics, env.clock.clone())?,
         hub_metrics: HubMetrics::register(metrics)?,
@@ -256,10 +258,15 @@ impl Parts {
             settings.zone_failover = self.zone_failover;
             settings.node_grace = self.node_grace;
             settings.without_forced_detach = self.without_forced_detach;
+            settings.selection = self.selection.clone();
             let part = scope.child("controllers");
-            quorate_apiserver::signers::start(&self.server, fence, &part);
-            legacy::cleaner::start(&self.server, fence, &part);
-            if let Some(backups) = &self.volume_backups {
+            if self.selection.includes("certificatesigningrequest") {
+                quorate_apiserver::signers::start(&self.server, fence, &part);
+            }
+            if self.selection.includes("legacy-serviceaccount-token-cleaner") {
+                legacy::cleaner::start(&self.server, fence, &part);
+            }
+            if let Some(backups) = self.volume_backups.as_ref().filter(|_| self.selection.includes("volume-backup")) {
                 backups.lead(&self.server, fence, &part);
             }
             scope.spawn_lasting("controllers", quorate_controllers::run_controllers(settings, self.env.clone(), part));

@@ -13,8 +13,8 @@ use quorate_federation::token::Token;
 use quorate_federation::{agent, credentials};
 
 use crate::command;
+use crate::flags;
 use crate::flags::commands::LogFormat;
-use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::report_unfinished;
 
@@ -118,13 +118,14 @@ impl Member {
 
 pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<Member> {
     let is_set = |variable| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
-    if kubeconfig.is_none() && !is_set("KUBECONFIG") && is_set("KUBERNETES_SERVICE_HOST") {
+    let context = flags::kubeconfig::context();
+    if kubeconfig.is_none() && context.is_none() && !is_set("KUBECONFIG") && is_set("KUBERNETES_SERVICE_HOST") {
         let config = kube::Config::incluster().context("cannot use the pod's service account")?;
         return Ok(Member { config, proxy: None });
     }
-    let path = default_paths::kubeconfig(kubeconfig)?;
-    let hint = || format!("{}: name the member's kubeconfig with --kubeconfig", path.display());
-    let file = quorate_operations::kubeconfig::load(&path).with_context(hint)?;
+    let files = flags::kubeconfig::files(kubeconfig)?;
+    let hint = || format!("{files}: name the member's kubeconfig with --kubeconfig");
+    let file = files.load(context)?;
     let proxy = Proxy::of(Kubeconfig::from(serde_json::to_value(&file)?).current(Section::Cluster))
         .map_err(anyhow::Error::msg)?;
     Ok(Member { config: kube::Config::try_from(file).with_context(hint)?, proxy })

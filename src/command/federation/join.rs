@@ -12,6 +12,7 @@ use quorate_env::Env;
 use quorate_federation::client::{Client, Request, api_client, text};
 use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, ClusterInfo, KUBECONFIG_KEY, NAMESPACE, SECRETS};
 use quorate_federation::credentials;
+use quorate_operations::kubeconfig::damage;
 use serde_json::{Value, json};
 
 use crate::flags::commands::{self, Output};
@@ -24,7 +25,7 @@ const CLUSTER_DEFINITION: &str =
 /// The hub that a command talks to.
 #[derive(Debug, Args)]
 pub(crate) struct Hub {
-    /// The hub's kubeconfig [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    /// The hub's kubeconfig [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
 }
@@ -145,7 +146,8 @@ pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::R
 
 pub(super) fn run(flags: &Join) -> anyhow::Result<()> {
     let file = || format!("--member-kubeconfig {}", flags.member_kubeconfig.display());
-    let text = std::fs::read_to_string(&flags.member_kubeconfig).with_context(file)?;
+    let text = damage::read_text(&flags.member_kubeconfig).with_context(file)?;
+    damage::check(&text, flags.member_context.as_deref()).with_context(file)?;
     let folder = flags.member_kubeconfig.parent().with_context(file)?;
 
     command::block_on(Box::pin(async {

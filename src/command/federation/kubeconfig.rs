@@ -12,7 +12,6 @@ use serde_json::json;
 
 use super::join::Hub;
 use crate::command;
-use crate::flags::default_paths;
 
 /// Starts the name of every cluster entry, which shows that a file is one of these.
 const PREFIX: &str = "federation/";
@@ -32,9 +31,7 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         flags.hub.connect().await?.list(&CLUSTERS, "", "").await.context("cannot list the members")
     }))?;
     let names: Vec<&str> = clusters.items.iter().map(|cluster| text(cluster, "/metadata/name")).collect();
-    // From an absolute path, the files that it names become absolute too.
-    let path = std::path::absolute(default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?)?;
-    let own = serde_json::to_value(quorate_operations::kubeconfig::load(&path)?)?;
+    let own = serde_json::to_value(crate::flags::kubeconfig::load(flags.hub.kubeconfig.as_deref())?)?;
     let yaml = contexts(&own.into(), &names).to_yaml();
     let Some(out) = &flags.out else { return Ok(command::print(&yaml)?) };
     ensure!(

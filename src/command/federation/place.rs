@@ -89,7 +89,7 @@ pub(crate) struct Place {
 
 fn pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected a name, \"=\" and a value")?;
-    Ok((key.to_owned(), value.to_owned()))
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
 fn share(text: &str) -> Result<(String, u32), String> {

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::join::{self, Description, Hub};
 use crate::command;
-use crate::flags::{self, default_paths};
+use crate::flags;
 
 /// The API issues no token for less.
 const TTL_MIN: Duration = Duration::from_mins(10);
@@ -57,8 +57,7 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
 }
 
 async fn address(flags: &Token, hub: &Client) -> anyhow::Result<HubAddress> {
-    let path = default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?;
-    let config = kube::Config::try_from(quorate_operations::kubeconfig::load(&path)?)?;
+    let config = kube::Config::try_from(flags::kubeconfig::load(flags.hub.kubeconfig.as_deref())?)?;
     let mut urls = flags.hub_url.clone();
     if urls.is_empty() {
         let own = hub_url(&config.cluster_url.to_string()).map_err(anyhow::Error::msg).context("the hub's server")?;
