@@ -21,9 +21,12 @@ mod lookup;
 mod marks;
 mod merge;
 mod mistakes;
+mod moving;
+mod next_record;
 mod ordinals;
 mod outbox;
 mod ownership;
+mod placing;
 mod planner;
 pub mod preview;
 mod rbac;
@@ -108,6 +111,10 @@ struct Dirty {
     policies: BTreeSet<PolicyName>,
     namespaces: BTreeSet<Arc<str>>,
     objects: BTreeSet<ObjectKey>,
+    /// The objects that have changed only in these clusters.
+    copies: BTreeMap<ObjectKey, BTreeSet<String>>,
+    /// By namespace, the clusters whose claims or own objects have changed there.
+    sites: BTreeMap<Arc<str>, BTreeSet<String>>,
     statuses: BTreeSet<ObjectKey>,
     reports: BTreeSet<Arc<str>>,
     policy_statuses: BTreeSet<PolicyName>,
@@ -118,7 +125,22 @@ struct Dirty {
 impl Dirty {
     /// Whether nothing here can change what a member should have.
     fn is_planned(&self) -> bool {
-        !self.all_policies && self.policies.is_empty() && self.namespaces.is_empty() && self.objects.is_empty()
+        !self.all_policies
+            && self.policies.is_empty()
+            && self.namespaces.is_empty()
+            && self.objects.is_empty()
+            && self.copies.is_empty()
+            && self.sites.is_empty()
+    }
+
+    fn copy(&mut self, key: &ObjectKey, cluster: &str) {
+        if !self.objects.contains(key) {
+            self.copies.entry(key.clone()).or_default().insert(cluster.to_owned());
+        }
+    }
+
+    fn site(&mut self, namespace: &Arc<str>, cluster: &str) {
+        self.sites.entry(Arc::clone(namespace)).or_default().insert(cluster.to_owned());
     }
 }
 

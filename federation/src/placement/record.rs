@@ -96,6 +96,11 @@ impl Record {
         objects.filter_map(|object| self.home(object)).flatten().map(|assignment| &assignment.name).collect()
     }
 
+    /// The clusters in which the namespace is, or may have left something.
+    pub(crate) fn footprint(&self) -> impl Iterator<Item = &str> {
+        self.involved().into_iter().chain(self.former.iter().map(String::as_str))
+    }
+
     /// The same record, with the new name of each cluster that has joined again under another.
     pub(crate) fn renamed(&self, names: &BTreeMap<&String, &String>) -> Self {
         let rename = |name: &String| names.get(name).map_or_else(|| name.clone(), |new| (*new).clone());

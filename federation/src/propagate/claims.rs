@@ -189,7 +189,7 @@ async fn refresh(link: &Link) {
                 failed = true;
             } else {
                 // Even without news: the planner may have looked while the claims were unknown.
-                link.hub.mark(|dirty| dirty.namespaces.extend([namespace]));
+                link.hub.mark(|dirty| dirty.site(&namespace, &link.name));
             }
         }
         if !failed {
@@ -220,7 +220,7 @@ pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Hol
     let catalog = Arc::clone(&link.hub.catalog.borrow());
     let holdings = Arc::new(Box::pin(read(&Member { rest: &link.rest, catalog: &catalog }, namespace)).await?);
     if link.copies.lock().claims.record(namespace, Arc::clone(&holdings)) {
-        link.hub.mark(|dirty| dirty.namespaces.extend([Arc::clone(namespace)]));
+        link.hub.mark(|dirty| dirty.site(namespace, &link.name));
     }
     Ok(holdings)
 }

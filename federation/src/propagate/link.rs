@@ -517,7 +517,11 @@ impl Link {
     pub(super) fn changed(&self, key: &ObjectKey, replan: bool) {
         self.hub.mark(|dirty| {
             dirty.reports.insert(Arc::clone(&key.namespace));
-            if replan { &mut dirty.objects } else { &mut dirty.statuses }.insert(key.clone());
+            if replan {
+                dirty.copy(key, &self.name);
+            } else {
+                dirty.statuses.insert(key.clone());
+            }
         });
     }
 

@@ -42,7 +42,7 @@ pub(super) async fn serve(link: &Link) {
             let found = Box::pin(look_up(link, &key)).await.unwrap_or_else(|error| Lookup::Failed(error.to_string()));
             let old = link.copies.lock().lookups.get_mut(&key).map(|known| std::mem::replace(known, found.clone()));
             if old.is_some_and(|old| old != found) {
-                link.hub.mark(|dirty| dirty.namespaces.extend([key.namespace]));
+                link.hub.mark(|dirty| dirty.site(&key.namespace, &link.name));
             }
         }
 

@@ -1,4 +1,7 @@
 //! The one task that owns the decisions. It never waits for a member, and its writes to the hub run beside it.
+//!
+//! The modules below gather facts from the watches and carry out the results. The decisions between the two are pure
+//! functions of typed inputs: [`super::next_record`], [`super::placing`], [`super::moving`] and [`crate::placement`].
 
 mod autoscalers;
 mod data;
@@ -100,7 +103,7 @@ struct Unit {
 /// By namespace.
 type Units = BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>;
 
-/// What decisions are made from. Its methods only read: they have no outbox, and mark nothing as dirty.
+/// Where the inputs of decisions are gathered from. Its methods only read: they have no outbox, and mark nothing as dirty.
 struct Inputs {
     hub: Arc<Hub>,
     members: Registry,
@@ -283,7 +286,8 @@ impl Planner {
             if self.read_changes() {
                 self.read_members(true);
             }
-            self.plan();
+            let copies = self.plan();
+            tracing::trace!(copies, "planned");
             // A change of health reviews every decision. Back to back, that would starve the probes and so cause more.
             if reads_health {
                 next_health = clock.now() + MAX_HEALTH_DELAY.min((clock.now() - now) * 4);
@@ -346,15 +350,22 @@ impl Planner {
         self.dirty.policies.extend(new.policies);
         self.dirty.namespaces.extend(new.namespaces);
         self.dirty.objects.extend(new.objects);
+        for (key, clusters) in new.copies {
+            self.dirty.copies.entry(key).or_default().extend(clusters);
+        }
+        for (namespace, clusters) in new.sites {
+            self.dirty.sites.entry(namespace).or_default().extend(clusters);
+        }
         self.dirty.statuses.extend(new.statuses);
         self.dirty.reports.extend(new.reports);
         self.dirty.webhooks |= new.webhooks;
         self.read_policies()
     }
 
-    /// Works off everything that changes what the members should have.
-    fn plan(&mut self) {
+    /// Works off everything that changes what the members should have. Returns how many copies it has planned.
+    fn plan(&mut self) -> usize {
         self.plan_changed_clusters();
+        self.plan_changed_sites();
         let concerns_webhooks =
             |key: &ObjectKey| &*key.kind == kinds::SERVICE || kinds::is_webhook_configuration(&key.kind);
         let reviews_webhooks = std::mem::take(&mut self.dirty.webhooks)
@@ -371,14 +382,26 @@ impl Planner {
         if reviews_webhooks {
             self.review_webhooks();
         }
-        while let Some(key) = self.dirty.objects.pop_first() {
-            self.plan_object(&key);
+
+        let mut planned = 0;
+        while let Some((key, clusters)) = self.next_object() {
+            planned += self.plan_copies(&key, clusters.as_ref());
             for unit in self.inputs.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut) {
                 unit.staging.is_current = false;
             }
             self.dirty.reports.insert(Arc::clone(&key.namespace));
             self.dirty.statuses.insert(key);
         }
+        planned
+    }
+
+    /// With the clusters to plan it in, unless those are all.
+    fn next_object(&mut self) -> Option<(ObjectKey, Option<BTreeSet<String>>)> {
+        let Some(key) = self.dirty.objects.pop_first() else {
+            return self.dirty.copies.pop_first().map(|(key, clusters)| (key, Some(clusters)));
+        };
+        self.dirty.copies.remove(&key);
+        Some((key, None))
     }
 
     /// Returns whether a rebalance is requested.

@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use self::members::Existing;
 use super::adopt::member_client;
 use super::deletion::Safeguards;
-use super::homes::{self, Site, Situation};
+use super::homes::{self, Site};
 use super::kinds::{self, DEFINITIONS, Kind, ObjectKey};
 use super::mistakes::{is_mistake, unused};
 use super::template::Template;
 use super::worker::scale_target;
-use super::{marks, release, shares};
+use super::{marks, next_record, release, shares};
 use crate::client::{Client, Error, Request, text};
 use crate::cluster::{CLUSTERS, ClusterInfo, Taint, TaintEffect};
 use crate::object;
@@ -277,22 +277,22 @@ impl World {
                 object,
             })
         });
-        let mut stateful: Vec<_> = stateful.collect();
 
-        let Unit { policy, behaviour, record: previous, .. } = unit;
-        let fleet = self.fleet_of(unit);
-        let next = previous.advance(policy, &fleet, &stateful).0;
-        let mut sites = existing.sites.clone();
-        sites.retain(|name, site| {
-            site.is_adoptable = homes::is_adoptable(policy, &next, &fleet.clusters[name]);
-            site.is_adoptable
-                || records().chain([&next]).any(|it| it.former.contains(name) || it.involved().contains(name.as_str()))
-        });
-        let situation = Situation { policy, behaviour, previous, next: &next, sites: &sites };
-        let blocked = situation.review(reviewed.clone(), &mut stateful).blocked;
+        let serving = self.fleet_of(unit);
+        let inputs = next_record::Inputs {
+            policy: &unit.policy,
+            behaviour: &unit.behaviour,
+            previous: &unit.record,
+            records: records().collect(),
+            fleet: &self.fleet,
+            serving: Some(&serving),
+            stateful: stateful.collect(),
+            templates: &reviewed,
+            sites: existing.sites.clone(),
+        };
 
-        let (record, mut notes) = previous.advance(policy, &fleet, &stateful);
-        let warnings = situation.outdated(&reviewed, &record);
+        let next_record::Outcome { record, mut notes, review, warnings } = inputs.decide();
+        let blocked = review.blocked;
         notes.extend(blocked.values().cloned());
         if unit.policy.name.namespace == record.namespace {
             notes.extend(unused(&unit.policy, templates));

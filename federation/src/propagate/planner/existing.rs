@@ -43,13 +43,13 @@ impl Peer {
         &self.member.cluster.status.cluster_id
     }
 
-    fn site(&self, namespace: &str, templates: &[Arc<Template>], is_adoptable: bool) -> Site {
+    fn site(&self, namespace: &str, templates: &[Arc<Template>]) -> Site {
         let copies = self.link.copies.lock();
         let holdings = copies.claims.of(namespace).unwrap_or_default();
 
         let mut objects: BTreeMap<_, _> =
             within(&copies.lookups, namespace).map(|(key, found)| (key.clone(), found.clone())).collect();
-        for Template { key, kind, .. } in templates.iter().filter(|_| is_adoptable).map(Arc::as_ref) {
+        for Template { key, kind, .. } in templates.iter().map(Arc::as_ref) {
             if let Some(copy) = copies.entries.get(key).and_then(|entry| entry.copy.as_ref()) {
                 objects.insert(key.clone(), lookup::classify(kind, key, copy, &holdings, false));
             }
@@ -57,7 +57,7 @@ impl Peer {
 
         Site {
             bound: copies.claims.bound(namespace),
-            is_adoptable,
+            is_adoptable: false,
             is_reachable: self.member.reach != Reach::Unreachable,
             objects,
         }
@@ -73,23 +73,10 @@ impl Inputs {
         templates
     }
 
-    /// The members in which the namespace is, was, or may be adopted. A namesake in any other is unrelated.
-    pub(super) fn existing(
-        &self,
-        policy: &Policy,
-        next: &Record,
-        templates: &[Arc<Template>],
-    ) -> BTreeMap<String, Site> {
-        let records = self.records(&next.namespace).chain([next]);
-        let known: BTreeSet<&str> =
-            records.flat_map(|it| it.involved().into_iter().chain(it.former.iter().map(String::as_str))).collect();
-
-        let sites = self.fleets.all.clusters.iter().filter_map(|(name, cluster)| {
-            let is_adoptable = homes::is_adoptable(policy, next, cluster);
-            let peer = self.peers.get(name).filter(|_| is_adoptable || known.contains(name.as_str()))?;
-            Some((name.clone(), peer.site(&next.namespace, templates, is_adoptable)))
-        });
-        sites.collect()
+    /// What each member has of these objects and their claims.
+    pub(super) fn sites(&self, namespace: &str, templates: &[Arc<Template>]) -> BTreeMap<String, Site> {
+        let names = self.fleets.all.clusters.keys().take_while(|_| !templates.is_empty());
+        names.filter_map(|name| Some((name.clone(), self.peers.get(name)?.site(namespace, templates)))).collect()
     }
 
     /// The record with the present names of its homes.

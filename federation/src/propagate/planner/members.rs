@@ -17,6 +17,7 @@ use crate::members::capacity::Strain;
 use crate::members::timers::Timers;
 use crate::members::{MemberCluster, Reach};
 use crate::placement::fleet::{Candidate, Fleet, Health, STABLE_AFTER, brakes};
+use crate::propagate::kinds::within;
 use crate::propagate::link::Link;
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::worker;
@@ -122,7 +123,7 @@ impl Planner {
         self.inputs.fleets.serving.update(serving);
     }
 
-    /// Any decision may turn to a changed cluster. Unless one does, only the objects with a copy there are planned.
+    /// Any decision may turn to a changed cluster. Unless one does, only the copies there are planned.
     pub(super) fn plan_changed_clusters(&mut self) {
         let clusters = std::mem::take(&mut self.dirty.clusters);
         if clusters.is_empty() {
@@ -138,8 +139,30 @@ impl Planner {
             self.dirty.reports.insert(namespace);
         }
 
-        for peer in clusters.iter().filter_map(|cluster| self.inputs.peers.get(cluster)) {
-            self.dirty.objects.extend(peer.link.copies.lock().entries.keys().cloned());
+        for (cluster, peer) in self.inputs.peers_among(Some(&clusters)) {
+            let copies = peer.link.copies.lock();
+            for key in copies.entries.keys() {
+                if !self.dirty.namespaces.contains(&key.namespace) {
+                    self.dirty.copy(key, cluster);
+                }
+            }
+        }
+    }
+
+    /// As [`Self::plan_changed_clusters`], for a change within one namespace of a cluster.
+    pub(super) fn plan_changed_sites(&mut self) {
+        for (namespace, clusters) in std::mem::take(&mut self.dirty.sites) {
+            if self.dirty.namespaces.contains(&namespace) {
+                continue;
+            }
+
+            self.schedule(&namespace);
+            for (cluster, peer) in self.inputs.peers_among(Some(&clusters)) {
+                for (key, _) in within(&peer.link.copies.lock().entries, &namespace) {
+                    self.dirty.copy(key, cluster);
+                }
+            }
+            self.dirty.reports.insert(namespace);
         }
     }
 

@@ -1,209 +1,14 @@
-//! Lets the old copies and replicas of a move go once their replacements are ready.
-//!
-//! The proof is taken from the members' present state each time, so it holds for a new leader, and for a cluster that
-//! returns long after its failover.
+//! Lets the old copies and replicas of a move go once [`moving`] finds their replacements ready.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::Value;
-
-use super::members::Peer;
 use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
-use crate::placement::decide::listed;
 use crate::placement::policy::PolicyName;
-use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::link::{Copies, Entry, Kept, Listing, SCALE_DOWN_LAG, Surplus, Want};
-use crate::propagate::merge;
-use crate::propagate::readiness::{self, Readiness};
-use crate::propagate::render::Target;
-use crate::propagate::report::{self, State};
-
-struct Site<'a> {
-    cluster: &'a str,
-    is_reachable: bool,
-    copies: &'a Copies,
-    /// The revision that this leader's writes carry. `None` while it may not write there after a restore.
-    own_revision: Option<u64>,
-    /// The workloads of other decisions that would leave the cluster but for their claims.
-    pinned: Vec<String>,
-    /// The objects that stay undecided until a mistake is corrected, each with the policy that reports it.
-    mistaken: &'a BTreeMap<ObjectKey, PolicyName>,
-}
-
-#[derive(Debug, Default)]
-struct Progress {
-    /// A reachable cluster has copies or replicas to give up.
-    is_leaving: bool,
-    /// It is too early to tell which.
-    is_unread: bool,
-    /// An adoption waits for the move to be stored.
-    is_adopting: bool,
-    awaited: Vec<String>,
-    /// A replacement will never run, so no timeout helps.
-    is_refused: bool,
-    /// The ready replacements that an earlier leader wrote last, each with its cluster.
-    unfenced: Vec<(String, ObjectKey)>,
-}
-
-/// The status of the old copies of each object that is moving.
-type Moving<'a> = BTreeMap<&'a ObjectKey, Vec<&'a Value>>;
-
-/// With `needs_all`, replicas that fit no cluster count as missing replacements.
-fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool) -> Progress {
-    let mut progress = Progress::default();
-    let mut moving = Moving::new();
-    for site in sites.iter().filter(|site| site.is_reachable) {
-        let mut leaves = false;
-        for (key, entry) in within(&site.copies.entries, namespace) {
-            match &entry.want {
-                Want::Wait(_, successor) if **successor == *decision => leaves = true,
-                Want::Keep(Kept::Running(successor) | Kept::Needed(successor)) if **successor == *decision => {}
-                Want::Apply(target)
-                    if (target.holds_replicas || entry.surplus == Some(Surplus::Moving))
-                        && *target.decision == *decision =>
-                {
-                    progress.is_unread |= entry.outcome.is_none() && !is_unserved(site, key)
-                        || matches!(entry.outcome, Some((State::Pending, _))) && entry.copy.is_some();
-                    if entry.surplus != Some(Surplus::Moving) {
-                        continue;
-                    }
-                    progress.is_leaving = true;
-                    progress.is_adopting |= target.adaptation.defers_takeover && entry.copy.is_none();
-                }
-                _ => continue,
-            }
-            moving.entry(key).or_default().extend(entry.copy.as_ref().map(|copy| &copy.status));
-        }
-        progress.is_leaving |= leaves;
-        let others = dependents(site, namespace, decision);
-        let takes_support = others.is_some();
-        if let Some(others) = others {
-            for (key, status) in others {
-                moving.entry(key).or_default().push(status);
-            }
-            progress.awaited.extend(site.pinned.iter().map(|object| format!("{object} to leave {}", site.cluster)));
-        }
-        if leaves {
-            progress.awaited.extend(unplanned(site, namespace, decision, takes_support));
-        }
-    }
-    if progress.is_leaving {
-        await_replacements(&mut progress, sites, moving, needs_all);
-    }
-    progress
-}
-
-/// What must happen before it is known which copies leave the site.
-fn unplanned(site: &Site<'_>, namespace: &str, decision: &str, takes_support: bool) -> BTreeSet<String> {
-    // A copy of another decision may turn out to stay, and to need what this one takes away.
-    let undecided = within(&site.copies.entries, namespace).filter(|(_, entry)| {
-        entry.want == Want::Undecided
-            && entry.copy.as_ref().is_some_and(|copy| takes_support || *copy.decision == *decision)
-    });
-    let causes = undecided.map(|(key, _)| site.mistaken.get(key)).chain((!site.copies.is_read()).then_some(None));
-    let cluster = site.cluster;
-    let describe = |cause: Option<&PolicyName>| match cause {
-        Some(policy) => format!("{policy}, which selects copies in {cluster} (correct the mistake that it reports)"),
-        None => format!("the list of the copies in {cluster}"),
-    };
-    causes.map(describe).collect()
-}
-
-fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Moving<'_>, needs_all: bool) {
-    for (key, old) in moving {
-        let mut is_replaced = false;
-        for site in sites {
-            let Some(entry) = site.copies.entries.get(key) else { continue };
-            let Some(target) = entry.target() else { continue };
-            let runs = target.template.is_workload() || target.template.kind.definition.is_some();
-            if !site.is_reachable && (!runs || target.replicas == Some(0)) {
-                continue;
-            }
-            is_replaced = true;
-            let state =
-                if is_unserved(site, key) { Some(State::Failed) } else { entry.outcome.as_ref().map(|it| it.0) };
-            let why = match state {
-                _ if !site.is_reachable => Some("unreachable".to_owned()),
-                _ if needs_all && target.unplaced > 0 => Some(format!("{} replicas fit no cluster", target.unplaced)),
-                Some(State::Applied) => {
-                    unready(entry, target, &old).or_else(|| unsettled(site, key, target)).or_else(|| {
-                        is_unfenced(site, entry).then(|| {
-                            progress.unfenced.push((site.cluster.to_owned(), key.clone()));
-                            "the hub's new leader has not written it".to_owned()
-                        })
-                    })
-                }
-                Some(State::Existing) => None,
-                Some(State::Foreign) if !runs => None,
-                Some(State::Foreign | State::Failed) => {
-                    progress.is_refused = true;
-                    Some("refused".to_owned())
-                }
-                _ => Some("not written".to_owned()),
-            };
-            progress.awaited.extend(why.map(|why| format!("{key} in {} ({why})", site.cluster)));
-        }
-        if !is_replaced {
-            progress.is_refused = true;
-            progress.awaited.push(format!("a reachable cluster for {key}"));
-        }
-    }
-}
-
-/// The copies that leave the site under other decisions, with their status, if this one takes something away that
-/// they may need until then, such as a Service or a Secret.
-fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Option<Vec<(&'a ObjectKey, &'a Value)>> {
-    let (mut others, mut takes_support) = (Vec::new(), false);
-    for (key, entry) in within(&site.copies.entries, namespace) {
-        let (Want::Wait(_, successor), Some(copy)) = (&entry.want, &entry.copy) else { continue };
-        if **successor == *decision {
-            takes_support |= kinds::pod_spec(&key.kind).is_none() && copy.replicas.is_none();
-        } else {
-            others.push((key, &copy.status));
-        }
-    }
-    takes_support.then_some(others)
-}
-
-fn is_unserved(site: &Site<'_>, key: &ObjectKey) -> bool {
-    matches!(site.copies.kinds.get(&key.kind), Some(Listing::Failed(_)))
-}
-
-/// A copy that was scaled down and up again still counts the pods that it is losing.
-fn unsettled(site: &Site<'_>, key: &ObjectKey, target: &Target) -> Option<String> {
-    let (_, fewest) = site.copies.scaled_down.get(key)?;
-    (target.replicas > Some(*fewest)).then(|| "it was just scaled down".to_owned())
-}
-
-/// An earlier leader may have sent a deletion or a scale-down of this copy that is still on its way.
-fn is_unfenced(site: &Site<'_>, entry: &Entry) -> bool {
-    entry.copy.as_ref().zip(site.own_revision).is_some_and(|(copy, own)| copy.hub_revision != own)
-}
-
-/// Why an applied copy cannot take over from the old ones, if it cannot.
-fn unready(entry: &Entry, target: &Target, old: &[&Value]) -> Option<String> {
-    let mut part = report::part("", entry, true);
-    if entry.surplus.is_some() {
-        part.replicas = target.replicas.unwrap_or_default().into();
-    }
-
-    // Without a rule, a custom resource is also held to the ready replicas that its operator shows in the old cluster.
-    let ready = merge::count(part.status, "readyReplicas");
-    let wanted = if target.replicas.is_some() { part.replicas } else { u64::MAX };
-    let has_no_rule = target.adaptation.health_rule.is_none();
-    let is_custom = target.template.kind.definition.is_some();
-    let lags = is_custom && has_no_rule && old.iter().any(|old| ready < wanted.min(merge::count(old, "readyReplicas")));
-
-    match readiness::assess(entry, &part, old.iter().copied().any(readiness::has_status)) {
-        _ if target.template.finished || is_custom && wanted == 0 => None,
-        Readiness::Ready => lags.then(|| format!("{ready} ready replicas")),
-        // No client loses an address that the old copies never had.
-        Readiness::Unknown(_) if !is_custom && has_no_rule && !old.iter().copied().any(readiness::has_address) => None,
-        Readiness::NotReady(why) | Readiness::Unknown(why) => Some(why),
-    }
-}
+use crate::propagate::kinds::ObjectKey;
+use crate::propagate::link::SCALE_DOWN_LAG;
+use crate::propagate::moving::{self, Site, Verdict};
 
 impl Inputs {
     /// The objects whose policy has no usable decision because of a mistake, each with that policy.
@@ -232,79 +37,74 @@ impl Inputs {
         }
         pinned
     }
+
+    fn decide_move(&self, namespace: &str, name: &PolicyName) -> Option<(Verdict, Vec<(String, ObjectKey)>)> {
+        let unit = self.units.get(namespace)?.get(name)?;
+        // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
+        let (_, record) = unit.settled().filter(|_| self.units_of(namespace).all(|unit| !unit.writing))?;
+        let timeout = self.policies.safeguards.get(name).and_then(|it| it.move_timeout);
+        let lasted = unit.moving.map(|since| self.now().saturating_duration_since(since)).unwrap_or_default();
+
+        let mut pinned = self.pinned_by_others(namespace, name);
+        let mistaken = self.held_by_mistakes(namespace);
+        let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
+        let sites = locked.iter().map(|(cluster, peer, copies)| Site {
+            cluster,
+            is_reachable: peer.member.is_reachable(),
+            is_probed: peer.member.reach != Reach::Unknown,
+            copies,
+            own_revision: (!self.hub.restore.lock().holds(&peer.link.uid)).then_some(self.hub.revision),
+            pinned: pinned.remove(*cluster).unwrap_or_default(),
+            mistaken: &mistaken,
+        });
+
+        let inputs = moving::Inputs {
+            namespace,
+            decision: &unit.name,
+            record,
+            sites: &sites.collect::<Vec<_>>(),
+            is_moving: unit.moving.is_some(),
+            is_overdue: timeout.is_some_and(|timeout| lasted >= timeout.0),
+            is_mistaken: unit.is_mistaken,
+        };
+        Some(inputs.decide())
+    }
 }
 
 impl Planner {
     /// Ends the unit's move if it can. Returns what the move waits for.
     pub(super) fn advance_move(&mut self, namespace: &Arc<str>, name: &PolicyName) -> String {
-        let (now, timeout) =
-            (self.inputs.now(), self.inputs.policies.safeguards.get(name).and_then(|it| it.move_timeout));
-        // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
-        let is_deciding = self.inputs.units_of(namespace).any(|unit| unit.writing);
-        let (mut pinned, mistaken) =
-            (self.inputs.pinned_by_others(namespace, name), self.inputs.held_by_mistakes(namespace));
+        let Some((verdict, unfenced)) = self.inputs.decide_move(namespace, name) else { return String::new() };
+        for (cluster, key) in &unfenced {
+            self.inputs.peers[cluster].link.fence(key);
+        }
+
+        let now = self.inputs.now();
         let Some(unit) = self.inputs.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
             return String::new();
         };
-        let Some((_, decision)) = unit.settled().filter(|_| !is_deciding) else { return String::new() };
-        let held = |peer: &Peer| self.inputs.hub.restore.lock().holds(&peer.link.uid);
-        let progress = {
-            let locked: Vec<_> =
-                self.inputs.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
-            let sites = locked.iter().map(|(cluster, peer, copies)| Site {
-                cluster,
-                is_reachable: peer.member.is_reachable(),
-                copies,
-                own_revision: (!held(peer)).then_some(self.inputs.hub.revision),
-                pinned: pinned.remove(*cluster).unwrap_or_default(),
-                mistaken: &mistaken,
-            });
-            // A limit on the replicas is the user's own choice only in the move that an edit causes.
-            let mut progress =
-                progress(&sites.collect::<Vec<_>>(), namespace, &unit.name, decision.reason != "Scheduled");
-            let is_unknown =
-                |name: &&str| self.inputs.peers.get(*name).is_some_and(|peer| peer.member.reach == Reach::Unknown);
-            progress.is_unread |= decision.involved().iter().any(is_unknown);
-            progress
+        let needs_decision = match verdict {
+            Verdict::Idle => false,
+            Verdict::Held => unit.moving.replace(now).is_none(),
+            Verdict::Adopting => {
+                let is_stored = unit.moving.is_some() && unit.decision.as_ref().is_some_and(|record| record.moving);
+                unit.moving.get_or_insert(now);
+                !is_stored
+            }
+            Verdict::Waiting(awaited) => {
+                unit.moving.get_or_insert(now);
+                return awaited;
+            }
+            Verdict::Done => {
+                unit.moving = None;
+                for peer in self.inputs.peers.values().filter(|peer| peer.member.is_reachable()) {
+                    peer.link.end_waits(namespace, &unit.name);
+                }
+                true
+            }
         };
-        for (cluster, key) in &progress.unfenced {
-            self.inputs.peers[cluster].link.fence(key);
-        }
-        let is_stored = decision.moving;
-        let involved = decision.involved().into_iter().filter(|_| decision.divided);
-        let (reached, lost): (Vec<_>, Vec<_>) =
-            involved.filter_map(|name| self.inputs.peers.get(name)).partition(|peer| peer.member.is_reachable());
-        // Going back to the division of a backup is a move too, and the backup does not say so.
-        if reached.iter().any(|peer| held(peer)) {
-            if unit.moving.replace(now).is_none() {
-                self.dirty.namespaces.insert(Arc::clone(namespace));
-            }
-            return String::new();
-        }
-        // An unreachable cluster may be the one that has replicas to give up.
-        if !progress.is_leaving && (unit.moving.is_none() || !lost.is_empty()) {
-            return String::new();
-        }
-        if progress.is_adopting {
-            if !is_stored || unit.moving.is_none() {
-                self.dirty.namespaces.insert(Arc::clone(namespace));
-            }
-            unit.moving.get_or_insert(now);
-            return String::new();
-        }
-        let since = *unit.moving.get_or_insert(now);
-        let is_overdue = timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0);
-        let waits = !progress.awaited.is_empty()
-            && (!is_overdue || progress.is_refused)
-            && !quorate_env::bugs::happens("move-empties-before-ready");
-        if waits || progress.is_unread || progress.is_leaving && unit.is_mistaken {
-            return listed(progress.awaited, ", ");
-        }
-        unit.moving = None;
-        for peer in self.inputs.peers.values().filter(|peer| peer.member.is_reachable()) {
-            peer.link.end_waits(namespace, &unit.name);
-        }
-        self.dirty.namespaces.insert(Arc::clone(namespace));
+
+        self.dirty.namespaces.extend(needs_decision.then(|| Arc::clone(namespace)));
         String::new()
     }
 

@@ -14,11 +14,10 @@ use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{self, Decision};
 use crate::placement::policy::{Policy, PolicyName};
-use crate::placement::record::{Record, Stateful};
-use crate::propagate::homes::Situation;
+use crate::placement::record::Record;
 use crate::propagate::kinds::ObjectKey;
 use crate::propagate::outbox::{Slot, Written};
-use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
+use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN, next_record};
 
 const UNSCHEDULABLE: &str = "Unschedulable";
 
@@ -108,29 +107,26 @@ impl Inputs {
     }
 
     fn advance(&self, policy: &Policy, previous: &Record, unit: &Unit, findings: &mut Findings) -> (Record, Vec<Note>) {
-        let (namespace, behaviour) = (&previous.namespace, &unit.behaviour);
-        let (mut stateful, owners) = self.find_data(namespace, unit);
-        let decide = |stateful: &[Stateful]| {
-            // If no cluster has nodes, the copies wait for them in the members.
-            let serving =
-                counts_nodes(namespace, unit).then(|| previous.advance(policy, &self.fleets.serving, stateful));
-            let serving = serving.filter(|(_, notes)| notes.iter().all(|note| note.reason != "NoCluster"));
-            serving.unwrap_or_else(|| previous.advance(policy, &self.fleets.all, stateful))
+        let namespace = &previous.namespace;
+        let behaviour = &*unit.behaviour;
+        let (stateful, owners) = self.find_data(namespace, unit);
+        let templates = self.templates_to_review(namespace, unit, policy);
+        let inputs = next_record::Inputs {
+            policy,
+            behaviour,
+            previous,
+            records: self.records(namespace).collect(),
+            fleet: &self.fleets.all,
+            serving: counts_nodes(namespace, unit).then_some(&self.fleets.serving),
+            stateful,
+            templates: &templates,
+            sites: self.sites(namespace, &templates),
         };
 
-        let mut decided = decide(&stateful);
-        let templates = self.templates_to_review(namespace, unit, policy);
-        if !templates.is_empty() {
-            let next = decided.0;
-            let sites = self.existing(policy, &next, &templates);
-            let situation = Situation { policy, behaviour, previous, next: &next, sites: &sites };
-            findings.review = situation.review(templates.clone(), &mut stateful);
-            decided = decide(&stateful);
-            findings.warnings = situation.outdated(&templates, &decided.0);
-            findings.templates = templates.into_iter().map(|template| (template.key.clone(), template)).collect();
-        }
+        let next_record::Outcome { mut record, notes, review, warnings } = inputs.decide();
+        let templates = templates.into_iter().map(|template| (template.key.clone(), template)).collect();
+        *findings = Findings { templates, review, warnings };
 
-        let (mut record, notes) = decided;
         record.owners = owners;
         if record.divided && behaviour.has_dependents_follow() {
             record.assign_ordinal_blocks();

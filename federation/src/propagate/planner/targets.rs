@@ -1,22 +1,26 @@
 //! Says for one object what each member should have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::leftover::Subject;
+use super::members::Peer;
 use super::versions::Wanted;
 use super::{Inputs, Planner, Unit};
-use crate::placement::health_rule;
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::defaults::Defaulted;
 use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Kept, Otherwise, Step, Want};
+use crate::propagate::placing::{self, Destination};
 use crate::propagate::render::{Adaptation, Target};
 use crate::propagate::rollout::revision::key_of;
 use crate::propagate::shares;
 use crate::propagate::template::Template;
+
+/// The clusters whose copies are planned. `None` stands for all.
+pub(super) type Among<'a> = Option<&'a BTreeSet<String>>;
 
 impl Unit {
     /// `None` while the policy is invalid or has no stored decision. Its objects then stay as they are.
@@ -43,6 +47,11 @@ fn dependency(template: &Arc<Template>, decision: &Arc<str>, adopt: bool) -> Tar
 }
 
 impl Inputs {
+    pub(super) fn peers_among<'a>(&'a self, among: Among<'a>) -> impl Iterator<Item = (&'a String, &'a Peer)> {
+        let all = among.is_none().then_some(&self.peers).into_iter().flatten();
+        all.chain(among.into_iter().flatten().filter_map(|name| self.peers.get_key_value(name)))
+    }
+
     pub(super) fn units_of(&self, namespace: &str) -> impl Iterator<Item = &Unit> {
         self.units.get(namespace).into_iter().flat_map(BTreeMap::values)
     }
@@ -75,14 +84,16 @@ impl Inputs {
         template: &Arc<Template>,
         defaulted: &Defaulted,
         winner: Option<&Unit>,
+        among: Among<'_>,
     ) -> BTreeMap<String, Target> {
         let key = &template.key;
+        let is_planned = |cluster: &str| among.is_none_or(|among| among.contains(cluster));
         let mut targets = BTreeMap::new();
         if key.is_namespace() {
             for unit in self.units_of(&key.namespace) {
                 let Some((policy, decision)) = unit.settled() else { continue };
                 let adopt = policy.spec.adopt && &*key.name != "default";
-                for cluster in decision.involved() {
+                for cluster in decision.involved().into_iter().filter(|cluster| is_planned(cluster)) {
                     targets.entry(cluster.to_owned()).or_insert_with(|| Target {
                         adaptation: Adaptation { has_default_level: !defaulted.is_empty(), ..Adaptation::default() },
                         ..dependency(template, &unit.name, adopt)
@@ -90,7 +101,7 @@ impl Inputs {
                 }
             }
         } else if &*key.kind == kinds::DEFINITION {
-            let needed = self.index.needed.get(&key.name).into_iter().flatten();
+            let needed = self.index.needed.get(&key.name).into_iter().flatten().filter(|(it, _)| is_planned(it));
             targets.extend(needed.map(|(cluster, decision)| (cluster.clone(), dependency(template, decision, false))));
         }
         let Some((unit, (policy, decision))) = winner.and_then(|unit| Some((unit, unit.settled()?))) else {
@@ -103,46 +114,30 @@ impl Inputs {
         }
         let adaptations =
             self.follow_workloads(template, unit, &shares.iter().map(|(name, _)| *name).collect::<Vec<_>>());
-        let resource = &template.kind.resource;
-        let health_rule = health_rule::find(&unit.behaviour.health_check_exprs, resource.group(), &resource.kind);
         let declares_status = self.declares_status(&template.kind);
         let webhooks = self.webhooks_for(template);
         let is_awaited = self.index.skipped_webhooks.iter().any(|skipped| skipped.configuration == *key);
         let placed = shares.iter().filter_map(|(_, replicas)| *replicas).fold(0, u32::saturating_add);
-        let rules = policy.spec.overrides.iter().enumerate().filter(|(_, rule)| rule.target.matches(&template.body));
-        let rules: Vec<_> = rules.collect();
-        for ((name, replicas), adaptation) in shares.into_iter().zip(adaptations) {
-            let Some(peer) = self.peers.get(name) else { continue };
-            let rules =
-                rules.iter().filter(|(_, rule)| rule.clusters.matches(name, &peer.member.cluster.metadata.labels));
-            let target = Target {
-                template: Arc::clone(template),
-                decision: Arc::clone(&unit.name),
-                replicas,
-                // While replicas move, a cluster gives up its own only once the others are ready.
-                holds_replicas: replicas.is_some() && decision.divided && unit.moving.is_some(),
-                unplaced: template.replicas().unwrap_or_default().saturating_sub(placed),
-                overrides: rules.map(|(index, rule)| (*index, Arc::clone(rule))).collect(),
-                keeps_overrides: unit.is_mistaken,
-                // Every namespace has a default account of the member's making.
-                adopt: policy.spec.adopt || key.is_default_account(),
-                at_most_one: decision.lease_seconds.is_some(),
-                dependency: false,
-                adaptation: Adaptation {
-                    defaulted: Arc::clone(defaulted),
-                    webhooks: webhooks.clone(),
-                    health_rule: health_rule.clone(),
-                    declares_status,
-                    is_awaited,
-                    defers_takeover: policy.spec.adopt
-                        && replicas.is_some()
-                        && decision.divided
-                        && !(decision.moving && unit.moving.is_some()),
-                    ..adaptation
-                },
-            };
-            targets.insert(name.to_owned(), target);
-        }
+
+        let planned = shares.into_iter().zip(adaptations).filter(|((cluster, _), _)| is_planned(cluster));
+        let destinations = planned.filter_map(|((cluster, replicas), adaptation)| {
+            let labels = &self.peers.get(cluster)?.member.cluster.metadata.labels;
+            let defaulted = Arc::clone(defaulted);
+            let adaptation =
+                Adaptation { defaulted, webhooks: webhooks.clone(), declares_status, is_awaited, ..adaptation };
+            Some(Destination { cluster, labels, replicas, adaptation })
+        });
+        let inputs = placing::Inputs {
+            template,
+            policy,
+            behaviour: &unit.behaviour,
+            record: decision,
+            decision: &unit.name,
+            is_moving: unit.moving.is_some(),
+            is_mistaken: unit.is_mistaken,
+            unplaced: template.replicas().unwrap_or_default().saturating_sub(placed),
+        };
+        targets.append(&mut inputs.targets(destinations.collect()));
         targets
     }
 }
@@ -168,6 +163,16 @@ impl Planner {
     }
 
     pub(super) fn plan_object(&mut self, key: &ObjectKey) {
+        self.plan_copies(key, None);
+    }
+
+    /// Returns in how many clusters the object was planned.
+    pub(super) fn plan_copies(&mut self, key: &ObjectKey, among: Among<'_>) -> usize {
+        // The ordinals that one cluster has taken decide those of the others.
+        let shares_ordinals = |unit: &Unit| unit.decision.as_ref().is_some_and(|it| !it.ordinal_blocks.is_empty());
+        let is_coupled = &*key.kind == kinds::STATEFUL_SET && self.inputs.units_of(&key.namespace).any(shares_ordinals);
+        let among = among.filter(|_| !is_coupled);
+
         // Read on both sides of the template, which the watch may withhold or release at any moment.
         let was_withheld = self.inputs.store.is_withheld(key);
         let (template, defaulted) =
@@ -201,10 +206,10 @@ impl Planner {
             .filter(|_| key.is_namespace() || winner.is_some_and(|unit| unit.behaviour.omits_defaults()))
             .unwrap_or_default();
         let mut wanted = placer
-            .and_then(|unit| self.inputs.staged(key, winner.and(template.as_ref()), &defaulted, unit))
+            .and_then(|unit| self.inputs.staged(key, winner.and(template.as_ref()), &defaulted, unit, among))
             .unwrap_or_else(|| {
                 let targets =
-                    template.as_ref().map(|it| self.inputs.targets(it, &defaulted, winner)).unwrap_or_default();
+                    template.as_ref().map(|it| self.inputs.targets(it, &defaulted, winner, among)).unwrap_or_default();
                 Wanted { targets, ..Wanted::default() }
             });
         if let Some((_, record)) = winner.and_then(Unit::settled).filter(|(_, record)| !record.stateful.is_empty()) {
@@ -216,7 +221,7 @@ impl Planner {
         let placed: Vec<_> = placed.map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
         let is_custom = self.inputs.kind_of(key).is_some_and(|kind| kind.definition.is_some());
         let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
-        let concerns_neighbours = self.tell_members(&subject, Some(wanted).filter(|_| !held));
+        let concerns_neighbours = self.tell_members(&subject, Some(wanted).filter(|_| !held), among);
 
         let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
         self.note_conflict(key, &policies);
@@ -236,15 +241,16 @@ impl Planner {
         if concerns_neighbours {
             self.dirty_objects_of(&key.namespace);
         }
+        among.map_or(self.inputs.peers.len(), BTreeSet::len)
     }
 
     /// Without `wanted` the copies stay as they are. Returns whether that concerns the other objects of the namespace.
-    fn tell_members(&self, subject: &Subject<'_>, mut wanted: Option<Wanted>) -> bool {
+    fn tell_members(&self, subject: &Subject<'_>, mut wanted: Option<Wanted>, among: Among<'_>) -> bool {
         let key = subject.key;
         let follower = subject.winner.filter(|unit| unit.follows_releases(&key.namespace));
         let release = follower.and(subject.template).and_then(|template| self.inputs.release_of(template));
         let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
-        for (name, peer) in &self.inputs.peers {
+        for (name, peer) in self.inputs.peers_among(among) {
             let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
             if peer.is_purging() {
                 let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };

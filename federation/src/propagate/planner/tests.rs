@@ -696,13 +696,22 @@ async fn no_copy_is_deleted_while_it_or_a_claim_beside_it_does_not_decode() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_in_one_cluster_replans_only_the_objects_with_a_copy_there() {
+async fn a_change_in_one_cluster_replans_only_its_copies() {
     let mut lab = Lab::new();
     for cluster in ["eu", "us"] {
         create(&lab.hub, "Secret", cluster, Value::Null);
         lab.place(cluster, with(only(cluster), "resources", json!([{ "name": cluster }]))).await;
     }
 
+    create(&lab.hub, "Secret", "both", Value::Null);
+    lab.place("both", json!({"resources": [{"name": "both"}]})).await;
+    let in_us = (3, ["namespace/shop", "secret/both", "secret/us"].map(str::to_owned).to_vec());
+
+    lab.us.patch(CLAIMS, "shop", "data", &json!({}));
+    lab.hub.rest().env().clock.sleep(super::TICK).await;
+    assert_eq!(lab.replanned(), in_us, "a new claim");
+
+    lab.settle().await;
     lab.lost.insert("us");
-    assert_eq!(lab.replanned(), ["namespace/shop", "secret/us"]);
+    assert_eq!(lab.replanned(), in_us, "an outage");
 }

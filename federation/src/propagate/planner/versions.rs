@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::targets::Among;
 use super::{Inputs, Unit};
 use crate::client::text;
 use crate::placement::behaviour::RELEASE_SCOPES;
@@ -137,6 +138,7 @@ impl Inputs {
         live: Option<&Arc<Template>>,
         defaulted: &Defaulted,
         unit: &Unit,
+        among: Among<'_>,
     ) -> Option<Wanted> {
         unit.strategy(&key.namespace).filter(|_| live.is_none_or(|live| unit.stages(live)))?;
         let (object, first) = (key.to_string(), Progress::default());
@@ -151,7 +153,7 @@ impl Inputs {
         let kind = live.map(|live| Arc::clone(&live.kind)).or_else(|| self.kind_of(key))?;
         let version_in = |number| unit.revision(number).map(|revision| revision.objects.get(&object));
         let mut groups: BTreeMap<u32, Vec<&String>> = BTreeMap::new();
-        for cluster in self.peers.keys() {
+        for (cluster, _) in self.peers_among(among) {
             let (number, newest) = (progress.revision_of(cluster), progress.newest_of(cluster));
             let number = match version_in(number) {
                 // Only its operator knows which fields would shrink its claims.
@@ -170,7 +172,7 @@ impl Inputs {
         for (number, clusters) in groups {
             let mut targets = match (version_in(number), live) {
                 (Some(Some(version)), Some(live)) if has_data && version.uid != live.uid => {
-                    self.targets(live, defaulted, Some(unit))
+                    self.targets(live, defaulted, Some(unit), among)
                 }
                 (Some(Some(version)), _) => {
                     // The kind may have got another storage version since the revision was taken.
@@ -178,10 +180,10 @@ impl Inputs {
                     let mut template = version.template(key, &kind, live.map(|live| &**live));
                     self.await_autoscaler(&mut template, version, unit, number);
                     unit.hold_scale(&mut template, number);
-                    self.targets_of(version, template, live.zip(Some(defaulted)), unit)
+                    self.targets_of(version, template, live.zip(Some(defaulted)), unit, among)
                 }
                 (Some(None), Some(live)) if progress.inherited.contains(&object) => {
-                    self.targets(live, defaulted, Some(unit))
+                    self.targets(live, defaulted, Some(unit), among)
                 }
                 (Some(None), None) => continue,
                 (known, _) => {
@@ -219,13 +221,14 @@ impl Inputs {
         template: Template,
         live: Option<(&Arc<Template>, &Defaulted)>,
         unit: &Unit,
+        among: Among<'_>,
     ) -> BTreeMap<String, Target> {
         let key = template.key.clone();
         let mut targets = match live {
-            Some((live, defaulted)) if **live == template => self.targets(live, defaulted, Some(unit)),
+            Some((live, defaulted)) if **live == template => self.targets(live, defaulted, Some(unit), among),
             _ => {
                 let defaulted = version.defaulted.iter().filter(|_| unit.behaviour.omits_defaults()).cloned().collect();
-                self.targets(&Arc::new(template), &defaulted, Some(unit))
+                self.targets(&Arc::new(template), &defaulted, Some(unit), among)
             }
         };
         for (cluster, target) in &mut targets {

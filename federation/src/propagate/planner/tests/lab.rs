@@ -112,15 +112,16 @@ impl Lab {
         planner.update_fleets(candidates, false);
     }
 
-    /// The objects that one round plans after a change of the members.
-    pub(super) fn replanned(&mut self) -> Vec<String> {
+    /// How many copies one round plans after a change in the members, and of which objects.
+    pub(super) fn replanned(&mut self) -> (usize, Vec<String>) {
         let mut planner = self.leader.take().unwrap();
         self.show_members(&mut planner);
-        planner.plan();
+        planner.read_changes();
+        let copies = planner.plan();
 
         let objects = planner.dirty.statuses.iter().map(ToString::to_string).collect();
         self.leader = Some(planner);
-        objects
+        (copies, objects)
     }
 
     pub(super) async fn pass(&mut self, time: Duration) {

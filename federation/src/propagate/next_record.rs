@@ -1,0 +1,68 @@
+//! The next decision of one policy in one namespace, as a pure function of what the hub and its members have.
+//!
+//! The planner gathers the inputs from its watches, and a dry run from the API, so both come to the same result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::homes::{self, Review, Site, Situation};
+use super::template::Template;
+use crate::placement::behaviour::Behaviour;
+use crate::placement::decide::Note;
+use crate::placement::fleet::Fleet;
+use crate::placement::policy::Policy;
+use crate::placement::record::{Record, Stateful};
+
+pub(super) struct Inputs<'a> {
+    pub policy: &'a Policy,
+    pub behaviour: &'a Behaviour,
+    pub previous: &'a Record,
+    /// The stored decisions of all policies in the namespace.
+    pub records: Vec<&'a Record>,
+    pub fleet: &'a Fleet,
+    /// The fleet in which clusters without ready nodes are lost, if the policy counts nodes.
+    pub serving: Option<&'a Fleet>,
+    pub stateful: Vec<Stateful>,
+    /// The policy's objects that [`homes`] concerns.
+    pub templates: &'a [Arc<Template>],
+    /// Every member that may have their data.
+    pub sites: BTreeMap<String, Site>,
+}
+
+pub(super) struct Outcome {
+    pub record: Record,
+    pub notes: Vec<Note>,
+    pub review: Review,
+    pub warnings: Vec<String>,
+}
+
+impl Inputs<'_> {
+    pub(super) fn decide(mut self) -> Outcome {
+        let Self { policy, behaviour, previous, templates, .. } = self;
+        let (next, notes) = self.advance();
+        if templates.is_empty() {
+            return Outcome { record: next, notes, review: Review::default(), warnings: Vec::new() };
+        }
+
+        let known: BTreeSet<_> = self.records.iter().copied().chain([&next]).flat_map(Record::footprint).collect();
+        let mut sites = std::mem::take(&mut self.sites);
+        sites.retain(|name, site| {
+            site.is_adoptable = self.fleet.clusters.get(name).is_some_and(|it| homes::is_adoptable(policy, &next, it));
+            site.is_adoptable || known.contains(name.as_str())
+        });
+
+        let situation = Situation { policy, behaviour, previous, next: &next, sites: &sites };
+        let review = situation.review(templates.to_vec(), &mut self.stateful);
+        let (record, notes) = self.advance();
+        let warnings = situation.outdated(templates, &record);
+
+        Outcome { record, notes, review, warnings }
+    }
+
+    /// If no cluster has nodes, the copies wait for them in the members.
+    fn advance(&self) -> (Record, Vec<Note>) {
+        let advance = |fleet| self.previous.advance(self.policy, fleet, &self.stateful);
+        let serving = self.serving.map(advance).filter(|(_, notes)| notes.iter().all(|it| it.reason != "NoCluster"));
+        serving.unwrap_or_else(|| advance(self.fleet))
+    }
+}
