@@ -73,6 +73,9 @@ spec:
               encrypt:
                 description: Traffic of services between this cluster and any other goes through WireGuard, or is dropped.
                 type: boolean
+              paused:
+                description: The hub creates, changes and deletes no copy here, and reports drift. Needs feature level 9.
+                type: boolean
               egressRanges:
                 description: The source addresses of this cluster's nodes as other clusters see them, if they are behind NAT.
                 type: array

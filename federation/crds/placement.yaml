@@ -216,6 +216,46 @@ spec:
                               message: overrides cannot change kind, apiVersion, name or namespace
                           from: {type: string, maxLength: 512, pattern: ^/}
                           value: {x-kubernetes-preserve-unknown-fields: true}
+              imageRegistries:
+                description: >-
+                  Replace the registry of the workloads' images, before the overrides. The first rule that matches an image
+                  applies. Needs feature level 9.
+                type: array
+                maxItems: 64
+                items:
+                  type: object
+                  required: [to]
+                  properties:
+                    clusters:
+                      description: If absent, all clusters.
+                      type: object
+                      properties:
+                        names: {type: array, minItems: 1, maxItems: 1000, items: {type: string, maxLength: 63}}
+                        selector:
+                          description: A label selector.
+                          type: object
+                          x-kubernetes-map-type: atomic
+                          properties:
+                            matchLabels: {type: object, additionalProperties: {type: string}}
+                            matchExpressions:
+                              type: array
+                              items:
+                                type: object
+                                required: [key, operator]
+                                properties:
+                                  key: {type: string}
+                                  operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                                  values: {type: array, items: {type: string}}
+                    from:
+                      description: The host of a registry, such as docker.io. If absent, all.
+                      type: string
+                      maxLength: 255
+                      pattern: '^((localhost|[a-z0-9-]+(\.[a-z0-9-]+)+)(:[0-9]+)?|[a-z0-9-]+:[0-9]+)$'
+                    to:
+                      description: A host and an optional path, such as mirror.example:5000/hub.
+                      type: string
+                      maxLength: 255
+                      pattern: '^((localhost|[a-z0-9-]+(\.[a-z0-9-]+)+)(:[0-9]+)?|[a-z0-9-]+:[0-9]+)(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$'
               adopt:
                 description: Take over objects of the same name that already exist in a member.
                 type: boolean
@@ -361,7 +401,7 @@ spec:
               healthCheckExprs:
                 description: >-
                   When the copies of a kind are ready, in CEL over metadata, spec and status. The first of inProgress,
-                  failed and current that is true decides.
+                  failed and current that is true decides. Needs feature level 9.
                 type: array
                 maxItems: 64
                 x-kubernetes-list-type: map

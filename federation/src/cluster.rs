@@ -66,6 +66,8 @@ pub struct ClusterSpec {
     pub egress_ranges: Vec<String>,
     /// Whether service traffic between this cluster and any other must go through WireGuard.
     pub encrypt: Option<bool>,
+    /// The hub leaves the copies as they are, and reports drift.
+    pub paused: bool,
     /// The cluster's share of the hash ring; 1 if absent.
     pub weight: Option<u32>,
     pub taints: Vec<Taint>,

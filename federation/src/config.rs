@@ -7,6 +7,9 @@ use crate::credentials;
 use crate::fetch::{Fetch, without_network};
 use crate::routes::Routes;
 
+/// The feature level of the newest fields of the federation API.
+const FIELDS_LEVEL: u32 = 9;
+
 /// Issues a client certificate of the hub: from a certificate request in PEM, a user and a group.
 pub type Sign = Arc<dyn Fn(&str, &str, &str) -> Result<String, String> + Send + Sync>;
 
@@ -27,6 +30,9 @@ pub struct Config {
     /// For the controller of HorizontalPodAutoscalers that runs beside the hub.
     pub autoscaled: Autoscaled,
     pub fetch: Fetch,
+    /// The level that all of the hub's Raft members support. By default, every level.
+    #[doc(hidden)]
+    pub feature_level: Arc<dyn Fn() -> u32 + Send + Sync>,
 }
 
 impl Config {
@@ -40,7 +46,13 @@ impl Config {
             connect,
             autoscaled: Autoscaled::default(),
             fetch: without_network(),
+            feature_level: Arc::new(|| u32::MAX),
         }
+    }
+
+    /// Whether every member that can become the leader knows the fields of this release.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        (self.feature_level)() >= FIELDS_LEVEL
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{install, services};
 pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         tokio::select! {
-            () = install::until_done(&config.client, install::HUB, &env) => {}
+            () = install::gate::install(&config, &env, &scope) => {}
             () = scope.cancelled() => return,
         }
         let hub = api_client(config.client.clone(), env.clone());

@@ -1,5 +1,7 @@
 //! Installs the CustomResourceDefinitions of `crds/`.
 
+pub(crate) mod gate;
+
 use std::time::Duration;
 
 use quorate_env::{Backoff, Env};

@@ -14,6 +14,7 @@ pub(crate) mod limits;
 pub mod policy;
 pub(crate) mod quota;
 pub(crate) mod record;
+pub(crate) mod registry;
 pub mod ring;
 pub(crate) mod rollout;
 
@@ -26,6 +27,8 @@ pub const DECISIONS: Resource = Resource::new(API_VERSION, "placementdecisions",
 
 /// The taint of a drained Cluster. It cannot be tolerated.
 pub const DRAIN_TAINT: &str = "federation.quorate.io/drain";
+/// Decisions see a paused Cluster with this `NoSchedule` taint. It is not stored.
+const PAUSE_TAINT: &str = "federation.quorate.io/paused";
 /// Each new value of this annotation on a Placement requests one rebalance.
 pub const REBALANCE_ANNOTATION: &str = "federation.quorate.io/rebalance";
 /// On a Service in a member, set to "true": while it has no ready endpoint, it uses those of the other clusters' exports.

@@ -84,7 +84,8 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Propagates until the scope is cancelled. `hub` must be fenced by the leader's term.
 pub(crate) fn spawn(hub: Client, members: Registry, config: &Config, scope: &Scope) {
-    let (tasks, autoscaled, fetch) = (scope.clone(), config.autoscaled.clone(), Arc::clone(&config.fetch));
+    let tasks = scope.clone();
+    let config = config.clone();
     scope.spawn_lasting_until_cancelled("placement", async move {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env().random.clone());
         let mut planner = loop {
@@ -94,7 +95,7 @@ pub(crate) fn spawn(hub: Client, members: Registry, config: &Config, scope: &Sco
             }
             hub.env().clock.sleep(backoff.next_delay()).await;
         };
-        Box::pin(planner.run(autoscaled, fetch)).await;
+        Box::pin(planner.run(&config)).await;
     });
 }
 

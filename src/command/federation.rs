@@ -12,6 +12,7 @@ mod firewall;
 mod join;
 mod kubeconfig;
 mod leave;
+mod pause;
 mod place;
 mod rebalance;
 mod rollout;
@@ -44,6 +45,8 @@ pub(crate) enum Federation {
     Rollout(rollout::Command),
     /// Move everything away from a cluster.
     Drain(drain::Drain),
+    /// Leave the copies in a cluster as they are, and report drift instead of undoing it.
+    Pause(pause::Pause),
     /// Decide placements afresh: fail back, and use clusters that have joined since.
     Rebalance(rebalance::Rebalance),
     /// List what a restored hub would delete or roll back in its member clusters, and let it.
@@ -71,6 +74,7 @@ pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
         Federation::Explain(flags) => explain::run(flags),
         Federation::Rollout(command) => rollout::run(command),
         Federation::Drain(flags) => drain::run(flags),
+        Federation::Pause(flags) => pause::run(flags),
         Federation::Rebalance(flags) => rebalance::run(flags),
         Federation::ConfirmRestore(flags) => confirm_restore::run(flags),
         // Services.

@@ -12,6 +12,7 @@ use quorate_federation::{cluster, hub};
 pub(crate) struct HubRoutes {
     routes: Routes,
     sign: hub::Sign,
+    feature_level: Arc<dyn Fn() -> u32 + Send + Sync>,
 }
 
 impl HubRoutes {
@@ -31,13 +32,15 @@ impl HubRoutes {
             let subject = Subject { common_name: user, organization: Some(group) };
             pki.cluster().sign(request, &subject, Purpose::Client, |_| false, &env).map_err(|error| error.to_string())
         });
-        Ok(Self { routes, sign })
+        let store = server.storage().store().clone();
+        Ok(Self { routes, sign, feature_level: Arc::new(move || store.feature_level()) })
     }
 
     pub(crate) fn config(&self, client: kube::Client) -> hub::Config {
         let mut config = hub::Config::new(client);
         config.routes = self.routes.clone();
         config.sign = Arc::clone(&self.sign);
+        config.feature_level = Arc::clone(&self.feature_level);
         config
     }
 }

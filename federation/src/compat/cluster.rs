@@ -92,6 +92,7 @@ impl Cluster {
             taints,
             deletion_policy,
             encrypt: None,
+            paused: false,
         };
         ClusterInfo { metadata, spec, status }
     }

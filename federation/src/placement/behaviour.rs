@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::health_rule::HealthRule;
 use super::policy::{Filter, Period};
+use super::registry;
 use super::rollout::Strategy;
 use crate::client::text;
 
@@ -29,6 +30,7 @@ pub(crate) struct Behaviour {
     run_in_each_cluster: Vec<Filter>,
     pub rollout: Option<Strategy>,
     pub health_check_exprs: Vec<Arc<HealthRule>>,
+    pub image_registries: Vec<registry::Rule>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
@@ -62,6 +64,10 @@ impl Behaviour {
     /// A spec that does not decode makes its policy invalid, which then changes nothing.
     pub(crate) fn of(policy: &Value) -> Self {
         Self::deserialize(&policy["spec"]).unwrap_or_default()
+    }
+
+    pub(crate) fn named_clusters(&self) -> impl Iterator<Item = &String> {
+        self.image_registries.iter().flat_map(|rule| &rule.clusters.names)
     }
 
     pub(crate) fn omits_defaults(&self) -> bool {

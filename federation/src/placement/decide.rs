@@ -222,14 +222,20 @@ pub(crate) fn pinned_note<'a>(spec: &Spec, objects: impl IntoIterator<Item = &'a
     Note::new("ClaimsPinned", message)
 }
 
+pub(crate) fn unknown_clusters<'a>(names: impl Iterator<Item = &'a String>, fleet: &Fleet) -> Option<Note> {
+    let unknown: BTreeSet<_> = names.filter(|name| !fleet.clusters.contains_key(*name)).collect();
+    (!unknown.is_empty()).then(|| {
+        let names = listed(unknown, ", ");
+        Note::new(
+            "UnknownCluster",
+            format!("no cluster is named {names}; correct the name or run quorate federation join"),
+        )
+    })
+}
+
 fn notes(spec: &Spec, previous: &Decision, fleet: &Fleet, chosen: &[&Candidate]) -> Vec<Note> {
     let mut notes = Vec::new();
-    let unknown: BTreeSet<_> = spec.named_clusters().filter(|name| !fleet.clusters.contains_key(*name)).collect();
-    if !unknown.is_empty() {
-        let names = listed(unknown, ", ");
-        let message = format!("no cluster is named {names}; correct the name or run quorate federation join");
-        notes.push(Note::new("UnknownCluster", message));
-    }
+    notes.extend(unknown_clusters(spec.named_clusters(), fleet));
     let regions = one_per_region(chosen.iter().copied(), usize::MAX).len();
     if chosen.is_empty() {
         let reasons =
@@ -270,6 +276,8 @@ pub fn passed_over(spec: &Spec, decision: &Decision, cluster: &Candidate) -> Str
         "was failed over from (once it is back: quorate federation rebalance)".to_owned()
     } else if !cluster.is_reachable() {
         "is unreachable".to_owned()
+    } else if cluster.is_paused() {
+        format!("is paused (undo: quorate federation pause --undo {})", cluster.name)
     } else if let Some(taint) = spec.untolerated(cluster, TaintEffect::NoSchedule) {
         format!("has the taint {}:NoSchedule, which is not tolerated", taint.key)
     } else {

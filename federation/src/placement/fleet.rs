@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use super::DRAIN_TAINT;
 use super::ring::Ring;
-use crate::cluster::{ClusterInfo, Taint};
+use super::{DRAIN_TAINT, PAUSE_TAINT};
+use crate::cluster::{ClusterInfo, Taint, TaintEffect};
 
 /// How long a cluster must be reachable without a break before an automatic failback.
 pub const STABLE_AFTER: Duration = Duration::from_secs(300);
@@ -38,11 +38,12 @@ pub struct Candidate {
 impl Candidate {
     pub(crate) fn of(cluster: &ClusterInfo, health: Health) -> Self {
         let free = &cluster.status.free;
+        let pause = || Taint { key: PAUSE_TAINT.to_owned(), value: String::new(), effect: TaintEffect::NoSchedule };
         Self {
             name: cluster.name().to_owned(),
             labels: cluster.metadata.labels.clone(),
             region: cluster.spec.region.clone(),
-            taints: cluster.spec.taints.clone(),
+            taints: cluster.spec.taints.iter().cloned().chain(cluster.spec.paused.then(pause)).collect(),
             ring_weight: cluster.spec.weight.unwrap_or(1),
             capacity: u32::try_from(free.milli_cpu().min(free.memory_bytes() >> 20).max(0)).unwrap_or(u32::MAX),
             fencing_refusal: crate::fencing::refusal_of(cluster),
@@ -52,6 +53,10 @@ impl Candidate {
 
     pub fn is_reachable(&self) -> bool {
         !matches!(self.health, Health::Lost(_))
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.taints.iter().any(|taint| taint.key == PAUSE_TAINT)
     }
 
     pub fn is_drained(&self) -> bool {

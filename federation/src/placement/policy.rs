@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::fleet::Candidate;
-use super::{CLUSTER_PLACEMENTS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
+use super::{CLUSTER_PLACEMENTS, DRAIN_TAINT, PAUSE_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
 use crate::client::{Resource, text};
 use crate::cluster::{Taint, TaintEffect};
 use crate::object::Meta;
@@ -302,9 +302,9 @@ impl Spec {
         })
     }
 
-    /// Whether it tolerates all taints but that of a drain.
+    /// Whether it tolerates all taints but those of a drain and a pause.
     pub(crate) fn tolerates_own_taints(&self, cluster: &Candidate) -> bool {
-        cluster.taints.iter().all(|taint| taint.key == DRAIN_TAINT || self.tolerates(taint))
+        cluster.taints.iter().all(|taint| matches!(&*taint.key, DRAIN_TAINT | PAUSE_TAINT) || self.tolerates(taint))
     }
 
     pub(crate) fn selects(&self, cluster: &Candidate) -> bool {

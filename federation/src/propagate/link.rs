@@ -234,6 +234,8 @@ pub(super) struct Copies {
     pub versions: BTreeMap<Arc<str>, String>,
     /// Every kind has been searched for copies.
     pub surveyed: bool,
+    /// Copies are compared, but not written.
+    pub is_paused: bool,
     /// The target of each HorizontalPodAutoscaler, by the autoscaler's key; `None` until they are listed.
     pub autoscalers: Option<BTreeMap<ObjectKey, ObjectKey>>,
     pub claims: Claims,

@@ -53,11 +53,11 @@ impl Inputs<'_> {
         let involved = || self.sites.iter().filter(|site| names.contains(site.cluster));
 
         // Going back to the division of a backup is a move too, and the backup does not say so.
-        if self.record.divided && involved().any(|site| site.is_reachable && site.own_revision.is_none()) {
+        if self.record.divided && involved().any(|site| site.is_writable && site.own_revision.is_none()) {
             return Verdict::Held;
         }
         // An unreachable cluster may be the one that has replicas to give up.
-        if !progress.is_leaving && (!self.is_moving || self.record.divided && involved().any(|it| !it.is_reachable)) {
+        if !progress.is_leaving && (!self.is_moving || self.record.divided && involved().any(|it| !it.is_writable)) {
             return Verdict::Idle;
         }
         if progress.is_adopting {
@@ -77,7 +77,8 @@ impl Inputs<'_> {
 
 pub(super) struct Site<'a> {
     pub cluster: &'a str,
-    pub is_reachable: bool,
+    /// It is reachable, and not paused.
+    pub is_writable: bool,
     pub is_probed: bool,
     pub copies: &'a Copies,
     /// The revision that this leader's writes carry. `None` while it may not write there after a restore.
@@ -110,7 +111,7 @@ type Moving<'a> = BTreeMap<&'a ObjectKey, Vec<&'a Value>>;
 fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool) -> Progress {
     let mut progress = Progress::default();
     let mut moving = Moving::new();
-    for site in sites.iter().filter(|site| site.is_reachable) {
+    for site in sites.iter().filter(|site| site.is_writable) {
         let mut leaves = false;
         for (key, entry) in within(&site.copies.entries, namespace) {
             match &entry.want {
@@ -174,14 +175,18 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
             let Some(entry) = site.copies.entries.get(key) else { continue };
             let Some(target) = entry.target() else { continue };
             let runs = target.template.is_workload() || target.template.kind.definition.is_some();
-            if !site.is_reachable && (!runs || target.replicas == Some(0)) {
+            if !site.is_writable && (!runs || target.replicas == Some(0)) {
                 continue;
             }
             is_replaced = true;
             let state =
                 if is_unserved(site, key) { Some(State::Failed) } else { entry.outcome.as_ref().map(|it| it.0) };
             let why = match state {
-                _ if !site.is_reachable => Some("unreachable".to_owned()),
+                _ if site.copies.is_paused => {
+                    progress.is_refused = true;
+                    Some("paused".to_owned())
+                }
+                _ if !site.is_writable => Some("unreachable".to_owned()),
                 _ if needs_all && target.unplaced > 0 => Some(format!("{} replicas fit no cluster", target.unplaced)),
                 Some(State::Applied) => {
                     unready(entry, target, &old).or_else(|| unsettled(site, key, target)).or_else(|| {

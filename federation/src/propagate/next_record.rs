@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::homes::{self, Review, Site, Situation};
 use super::template::Template;
 use crate::placement::behaviour::Behaviour;
-use crate::placement::decide::Note;
+use crate::placement::decide::{Note, unknown_clusters};
 use crate::placement::fleet::Fleet;
 use crate::placement::policy::Policy;
 use crate::placement::record::{Record, Stateful};
@@ -63,6 +63,9 @@ impl Inputs<'_> {
     fn advance(&self) -> (Record, Vec<Note>) {
         let advance = |fleet| self.previous.advance(self.policy, fleet, &self.stateful);
         let serving = self.serving.map(advance).filter(|(_, notes)| notes.iter().all(|it| it.reason != "NoCluster"));
-        serving.unwrap_or_else(|| advance(self.fleet))
+        let (record, mut notes) = serving.unwrap_or_else(|| advance(self.fleet));
+
+        notes.extend(unknown_clusters(self.behaviour.named_clusters(), self.fleet));
+        (record, notes)
     }
 }

@@ -30,6 +30,8 @@ pub(super) enum Slot {
     Scale(ObjectKey),
     /// By its id, with the unit that it is stored for, unless it is erased.
     Revision(String, Option<(Arc<str>, PolicyName)>),
+    /// An Event about a template.
+    Warning(ObjectKey),
     Review,
     Anchor,
 }

@@ -43,6 +43,10 @@ impl Inputs<'_> {
         for Destination { cluster, labels, replicas, adaptation } in destinations {
             let is_divided = replicas.is_some() && record.divided;
             let rules = rules.iter().filter(|(_, rule)| rule.clusters.matches(cluster, labels));
+            let mirrors = behaviour
+                .image_registries
+                .iter()
+                .filter(|it| template.can_be_pinned() && it.clusters.matches(cluster, labels));
             let target = Target {
                 template: Arc::clone(template),
                 decision: Arc::clone(self.decision),
@@ -58,6 +62,7 @@ impl Inputs<'_> {
                 dependency: false,
                 adaptation: Adaptation {
                     health_rule: health_rule.clone(),
+                    mirrors: mirrors.map(|rule| rule.mirror.clone()).collect(),
                     defers_takeover: policy.spec.adopt && is_divided && !(record.moving && self.is_moving),
                     ..adaptation
                 },

@@ -23,6 +23,7 @@ mod schedule;
 mod status;
 mod targets;
 mod tombstones;
+mod unplaced;
 mod unschedulable;
 mod versions;
 mod webhooks;
@@ -46,6 +47,7 @@ use super::webhook::Skipped;
 use super::{Dirty, Hub, restore};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error};
+use crate::config::Config;
 use crate::fetch::{self, Fetch};
 use crate::members::Registry;
 use crate::object::{self, Meta};
@@ -113,6 +115,8 @@ struct Inputs {
     fleets: Fleets,
     units: Units,
     index: Index,
+    /// See [`Config::is_upgraded`].
+    is_upgraded: bool,
 }
 
 /// What the planning of one object has found out that concerns others.
@@ -160,6 +164,7 @@ pub(super) struct Planner {
     outbox: Outbox,
     /// Since when a workload has had unschedulable pods in a cluster, or since the last attempt to move them.
     starved: BTreeMap<(ObjectKey, String), Instant>,
+    unplaced: unplaced::Unplaced,
     autoscaled: Autoscaled,
     fetch: Fetch,
     scope: Scope,
@@ -225,6 +230,7 @@ impl Planner {
             fleets: Fleets::default(),
             units,
             index: Index::default(),
+            is_upgraded: false,
             hub,
         };
 
@@ -235,6 +241,7 @@ impl Planner {
             dirty: Dirty::default(),
             outbox: Outbox::default(),
             starved: BTreeMap::new(),
+            unplaced: BTreeMap::new(),
             autoscaled: Autoscaled::default(),
             fetch: fetch::without_network(),
             scope: scope.clone(),
@@ -262,8 +269,9 @@ impl Planner {
         self.dirty_all_namespaces();
     }
 
-    pub(super) async fn run(&mut self, autoscaled: Autoscaled, fetch: Fetch) {
-        (self.autoscaled, self.fetch) = (autoscaled, fetch);
+    pub(super) async fn run(&mut self, config: &Config) {
+        self.autoscaled = config.autoscaled.clone();
+        self.fetch = Arc::clone(&config.fetch);
         let hub = Arc::clone(&self.inputs.hub);
         let mut members = self.inputs.members.subscribe();
         let clock = &hub.rest.env().clock;
@@ -276,6 +284,10 @@ impl Planner {
             let is_tick = now >= next_tick;
             let reads_health = is_tick && now >= next_health;
             if is_tick {
+                if !self.inputs.is_upgraded && config.is_upgraded() {
+                    self.inputs.is_upgraded = true;
+                    self.dirty_all_namespaces();
+                }
                 self.read_members(reads_health);
                 self.check_moves();
                 self.check_unschedulable();
@@ -325,6 +337,7 @@ impl Planner {
             self.follow_anchor();
             self.review_restore();
             self.tend_rollouts();
+            self.warn_of_unplaced();
         }
     }
 

@@ -108,6 +108,22 @@ impl Preview {
     }
 }
 
+/// The namespace and name of each workload that no Placement covers.
+#[doc(hidden)]
+pub async fn unplaced(hub: &Client) -> Result<Vec<(String, String)>, Error> {
+    let world = World::read(hub).await?;
+    let is_read =
+        |kind: &Kind| &*kind.id == kinds::NAMESPACE || kind.replicas.is_some() || kinds::pod_spec(&kind.id).is_some();
+
+    let mut unplaced = Vec::new();
+    for (namespace, templates) in templates(hub, None, is_read).await? {
+        let units = world.units(&world.before, &namespace, &templates);
+        let workloads = templates.iter().filter(|it| it.needs_placement() && winner(&units, it).is_none());
+        unplaced.extend(workloads.map(|template| (namespace.clone(), template.key.to_string())));
+    }
+    Ok(unplaced)
+}
+
 impl World {
     async fn read(hub: &Client) -> Result<Self, Error> {
         let mut before = BTreeMap::new();
@@ -131,7 +147,7 @@ impl World {
 
     async fn compare(&self, hub: &Client, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
         let mut preview = Preview::default();
-        let found = templates(hub, &namespaces).await?;
+        let found = templates(hub, Some(&namespaces), |_| true).await?;
         let shared: Vec<_> = RELEASE_SCOPES.iter().filter_map(|scope| found.get(*scope)).flatten().cloned().collect();
         for (namespace, templates) in found.iter().filter(|(namespace, _)| namespaces.contains(*namespace)) {
             let existing = Box::pin(self.read_members(hub, namespace, templates, &mut preview.notes)).await;
@@ -193,6 +209,9 @@ impl World {
             let unplaced = released.iter().filter(|template| winner(&rivals, template).is_none());
             notes.extend(release::unplaced(unplaced.map(|it| it.key.to_string())).map(|note| note.message));
         }
+        let is_used = |name: &str| before.iter().chain(&after).any(|unit| unit.record.involved().contains(name));
+        let paused = self.fleet.clusters.values().filter(|it| it.is_paused() && is_used(&it.name));
+        notes.extend(paused.map(|cluster| format!("{} is paused, so changes there wait", cluster.name)));
         preview.notes.extend(notes.into_iter().map(|note| format!("namespace {namespace}: {note}")));
         let (mut running, mut support) = (BTreeSet::new(), Vec::new());
         for template in definitions.iter().chain(&released).chain(templates).filter(|it| !it.key.is_namespace()) {
@@ -303,14 +322,19 @@ impl World {
     }
 }
 
-/// Those of these namespaces, and of the [`RELEASE_SCOPES`].
-async fn templates(hub: &Client, namespaces: &BTreeSet<String>) -> Result<BTreeMap<String, Vec<Arc<Template>>>, Error> {
+/// Those of these namespaces and of the [`RELEASE_SCOPES`], or of all.
+async fn templates(
+    hub: &Client,
+    namespaces: Option<&BTreeSet<String>>,
+    is_read: fn(&Kind) -> bool,
+) -> Result<BTreeMap<String, Vec<Arc<Template>>>, Error> {
     let mut found: BTreeMap<String, Vec<Arc<Template>>> = BTreeMap::new();
     let definitions = hub.list(&DEFINITIONS, "", "").await?.items;
-    let only = namespaces.first().filter(|_| namespaces.len() == 1).map_or("", String::as_str);
-    let is_wanted =
-        |it: &Template| namespaces.contains(&*it.key.namespace) || RELEASE_SCOPES.contains(&&*it.key.namespace);
-    for kind in definitions.iter().filter_map(Kind::custom).chain(Kind::built_in()).map(Arc::new) {
+    let only = namespaces.filter(|all| all.len() == 1).and_then(BTreeSet::first).map_or("", String::as_str);
+    let is_wanted = |it: &Template| {
+        namespaces.is_none_or(|all| all.contains(&*it.key.namespace)) || RELEASE_SCOPES.contains(&&*it.key.namespace)
+    };
+    for kind in definitions.iter().filter_map(Kind::custom).chain(Kind::built_in()).filter(is_read).map(Arc::new) {
         let mut add = |object: Value| {
             if let Some(template) = Template::new(&kind, &object).filter(is_wanted) {
                 found.entry(template.key.namespace.to_string()).or_default().push(Arc::new(template));

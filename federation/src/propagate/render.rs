@@ -14,6 +14,7 @@ use crate::client::text;
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::health_rule::HealthRule;
 use crate::placement::policy::Override;
+use crate::placement::registry::{self, Mirror};
 use crate::placement::{FALLBACK_ANNOTATION, stable_hash};
 
 /// Names the hub and the template. A controller that passes its labels and annotations on to other objects cannot
@@ -98,9 +99,15 @@ pub(super) struct Adaptation {
     pub health_rule: Option<Arc<HealthRule>>,
     /// Its definition has a status, as a subresource or in the schema.
     pub declares_status: bool,
+    pub mirrors: Vec<Mirror>,
 }
 
 impl Target {
+    /// The rules for registries count too, so that a mistake takes none of them from a copy.
+    pub(super) fn override_count(&self) -> usize {
+        self.overrides.len() + self.adaptation.mirrors.len()
+    }
+
     /// Whether an object that the hub takes over was a user's own. Every namespace gets a default account from its member.
     pub(super) fn adopts(&self) -> bool {
         self.adopt && !self.template.key.is_default_account()
@@ -123,6 +130,11 @@ pub(super) fn render(hub: &str, target: &Target) -> Result<Value, String> {
     }
     for (name, limit) in target.adaptation.limits.iter() {
         body["spec"]["hard"][name] = json!(limit);
+    }
+    if !target.adaptation.mirrors.is_empty()
+        && let Some(spec) = body.pointer_mut(pod_spec(&template.kind.id).unwrap_or("/spec/template/spec"))
+    {
+        registry::apply(&target.adaptation.mirrors, spec);
     }
     for (index, rule) in &target.overrides {
         apply_override(template, rule, &mut body)

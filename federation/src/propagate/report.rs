@@ -22,6 +22,12 @@ const MESSAGE_MAX: usize = 500;
 const INCOMPLETE: [&str; 4] = ["ClaimsUnknown", "ClusterObjectsNotAllowed", "ServiceWithoutEndpoints", "QuotaExceeded"];
 /// The note about the first copy without evidence of its health. It explains the condition `Ready`.
 const HEALTH_UNKNOWN: &str = "HealthUnknown";
+/// The notes behind the condition `Paused`, from the one that needs more attention.
+const PAUSE_REASONS: [&str; 2] = ["Drifted", "ClusterPaused"];
+/// Begins the message of a paused cluster.
+const PAUSED: &str = "paused";
+/// Begins the message of a copy that was changed in a paused cluster.
+pub(super) const DRIFTED: &str = "drifted";
 /// The notes that say where a rollout stands, from the one that needs the most attention.
 pub(super) const ROLLOUT_REASONS: [&str; 7] =
     ["RolledBack", "RolloutPaused", "RolloutBlocked", "AwaitingApproval", "RollingOut", "RolloutPending", "RolledOut"];
@@ -74,6 +80,12 @@ pub struct Row {
     pub replicas_manager: Option<String>,
 }
 
+impl Row {
+    fn is_paused(&self) -> bool {
+        self.message.split(';').next() == Some(PAUSED)
+    }
+}
+
 /// One cluster of a decision.
 #[derive(Debug)]
 pub(super) struct Site<'a> {
@@ -120,6 +132,9 @@ fn state(site: &Site<'_>, key: &ObjectKey, entry: &Entry) -> (State, String) {
         (Want::Hold, ..) => (State::DeletionPending, "kept while the Placement reports a mistake; correct it".into()),
         (Want::Leave(step) | Want::Wait(step, _), ..) if site.lost.is_some() => {
             (State::DeletionPending, format!("{} once the cluster is reachable", taken(*step)))
+        }
+        (Want::Wait(step, _), ..) if site.copies.is_paused => {
+            (State::DeletionPending, format!("{} after quorate federation pause --undo {}", taken(*step), site.cluster))
         }
         (Want::Wait(step, _), ..) => {
             (State::DeletionPending, format!("{} once its replacement is ready", taken(*step)))
@@ -224,9 +239,37 @@ impl Report {
             }
             self.copies.push(row);
         }
+        if site.copies.is_paused {
+            let separator = if summary.message.is_empty() { "" } else { "; " };
+            summary.message = format!("{PAUSED}{separator}{}", summary.message);
+        }
         self.state = self.state.max(summary.state);
         self.clusters.push(summary);
         self.truncate();
+    }
+
+    /// Whether the decision has copies in the cluster, and the hub has not confirmed a pause of it.
+    #[doc(hidden)]
+    pub fn may_write_to(&self, cluster: &str) -> bool {
+        self.clusters.iter().any(|row| row.cluster == cluster && !row.is_paused())
+    }
+
+    /// Names the paused clusters and their drift. Call it after all clusters are added.
+    pub(super) fn note_pauses(&mut self) {
+        let drifted = self.copies.iter().filter(|row| row.message.starts_with(DRIFTED));
+        let drifted = listed(drifted.map(|row| format!("{} in {}", row.object, row.cluster)), ", ");
+        let paused = listed(self.clusters.iter().filter(|row| row.is_paused()).map(|row| &row.cluster), ", ");
+        if paused.is_empty() {
+            return;
+        }
+
+        let [drift, pause] = PAUSE_REASONS;
+        if !drifted.is_empty() {
+            let message = format!("{drifted} has drifted; to keep that change, make it on the hub before you resume");
+            self.notes.push(Note::new(drift, message));
+        }
+        self.notes
+            .push(Note::new(pause, format!("{paused} is paused; to resume, run quorate federation pause --undo")));
     }
 
     pub(super) fn truncate(&mut self) {
@@ -246,6 +289,9 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
     let (rollouts, notes): (Vec<_>, Vec<_>) = notes.partition(|(_, note)| ROLLOUT_REASONS.contains(&&*note.reason));
     let (gaps, notes): (Vec<_>, Vec<_>) = notes.into_iter().partition(|(_, note)| INCOMPLETE.contains(&&*note.reason));
     let (unknown, notes): (Vec<_>, Vec<_>) = notes.into_iter().partition(|(_, note)| note.reason == HEALTH_UNKNOWN);
+    let (mut pauses, notes): (Vec<_>, Vec<_>) =
+        notes.into_iter().partition(|(_, it)| PAUSE_REASONS.contains(&&*it.reason));
+    pauses.sort_by_key(|(_, note)| note.reason != PAUSE_REASONS[0]);
     let messages =
         |notes: &[(&str, &Note)]| listed(notes.iter().map(|(namespace, note)| place(namespace, &note.message)), ". ");
     let (scheduled, why) = match (&policy.invalid, notes.first()) {
@@ -272,6 +318,8 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
         let own: Vec<_> = rollouts.iter().filter(|(_, note)| note.reason == *reason).copied().collect();
         (!own.is_empty()).then(|| condition(before, "RolledOut", *reason == "RolledOut", reason, &messages(&own), now))
     }));
+    conditions
+        .extend(pauses.first().map(|(_, it)| condition(before, "Paused", true, &it.reason, &messages(&pauses), now)));
     for condition in &mut conditions {
         condition["observedGeneration"] = json!(policy.generation);
     }

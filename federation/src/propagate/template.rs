@@ -79,6 +79,11 @@ impl Template {
         self.kind.replicas.is_some() || kinds::pod_spec(&self.kind.id).is_some()
     }
 
+    /// Whether its author expects it to run somewhere.
+    pub(super) fn needs_placement(&self) -> bool {
+        self.is_workload() && self.kind.namespaced && !self.finished
+    }
+
     pub fn has_container(&self, name: &str) -> bool {
         let spec = kinds::pod_spec(&self.kind.id).unwrap_or("/spec/template/spec");
         let has = |list: &str| items(&self.body, &format!("{spec}/{list}")).iter().any(|found| found["name"] == name);

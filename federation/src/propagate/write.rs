@@ -18,7 +18,7 @@ use super::kinds::{Kind, ObjectKey, within};
 use super::link::{Entry, HANDOVER_MANAGER, Link, Observed, Surplus, Want, digest};
 use super::marks::{self, Origin};
 use super::render::{self, Target};
-use super::report::State;
+use super::report::{DRIFTED, State};
 use super::schema;
 use super::template::remove;
 use super::worker::{AUTOSCALERS, scale_target};
@@ -225,6 +225,24 @@ fn held(state: State) -> Done {
     Done::Unsettled(state, "held because the hub was restored; see quorate federation confirm-restore".to_owned())
 }
 
+/// `Some` while the member is paused.
+fn paused(link: &Link, state: State, what: &str) -> Option<Done> {
+    let message = || format!("{what} after quorate federation pause --undo {}", link.name);
+    link.copies.lock().is_paused.then(|| Done::Unsettled(state, message()))
+}
+
+/// Why a copy with this rendered hash needs a write. It has drifted if the hub has written it as it is wanted.
+fn difference(task: &Task, hash: u64) -> String {
+    match &task.copy {
+        None if task.known_uid == 0 => "missing; created".to_owned(),
+        None => format!("{DRIFTED}: deleted in the member; created again"),
+        Some(copy) if copy.marks.hash == Some(hash) && !task.is_in_doubt() => {
+            format!("{DRIFTED}: edited in the member; undone")
+        }
+        Some(_) => "differs from its changed template; overwritten".to_owned(),
+    }
+}
+
 fn foreign(target: &Target) -> Done {
     if target.dependency {
         return Done::Unsettled(State::Existing, "the member's own is used and left unchanged".to_owned());
@@ -275,9 +293,12 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         return Ok(Done::Unsettled(State::Failed, message));
     }
     let copy = task.copy.as_deref();
-    if target.keeps_overrides && copy.is_some_and(|copy| copy.marks.overrides > target.overrides.len()) {
+    if target.keeps_overrides && copy.is_some_and(|copy| copy.marks.overrides > target.override_count()) {
         let message = "the copy would lose an override while its Placement reports a mistake; correct the Placement";
         return Ok(Done::Unsettled(State::Pending, message.to_owned()));
+    }
+    if let Some(done) = paused(link, State::Pending, &difference(task, hash)) {
+        return Ok(done);
     }
     if link.is_held(copy, copy.map_or(&*target.template.uid, |copy| &*copy.template_uid)).await? {
         return Ok(held(State::Pending));
@@ -326,8 +347,8 @@ async fn send(
     annotations[render::REVISION] = json!(link.hub.revision.to_string());
     annotations[render::SEEN_REVISION] = json!(link.hub.latest.load(Ordering::Relaxed).to_string());
     annotations[render::ORIGIN] = json!(if task.is_adopted() { marks::ADOPTED } else { marks::CREATED });
-    if !target.overrides.is_empty() {
-        annotations[render::OVERRIDES] = json!(target.overrides.len().to_string());
+    if target.override_count() > 0 {
+        annotations[render::OVERRIDES] = json!(target.override_count().to_string());
     }
     // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
     let path = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());

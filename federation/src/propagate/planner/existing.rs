@@ -74,7 +74,7 @@ impl Inputs {
     }
 
     /// What each member has of these objects and their claims.
-    pub(super) fn sites(&self, namespace: &str, templates: &[Arc<Template>]) -> BTreeMap<String, Site> {
+    pub(super) fn existing(&self, namespace: &str, templates: &[Arc<Template>]) -> BTreeMap<String, Site> {
         let names = self.fleets.all.clusters.keys().take_while(|_| !templates.is_empty());
         names.filter_map(|name| Some((name.clone(), self.peers.get(name)?.site(namespace, templates)))).collect()
     }

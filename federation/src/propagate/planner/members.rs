@@ -52,6 +52,30 @@ impl Peer {
         is_purging(&self.member)
     }
 
+    /// A user who removes the cluster with its copies overrides the pause.
+    pub(super) fn is_paused(&self) -> bool {
+        self.member.cluster.spec.paused && !self.is_purging()
+    }
+
+    pub(super) fn is_writable(&self) -> bool {
+        self.member.is_reachable() && !self.is_paused()
+    }
+
+    /// Passes a pause or its end on to the worker. Returns whether it is news.
+    fn follow_pause(&self) -> bool {
+        let copies = &mut *self.link.copies.lock();
+        if std::mem::replace(&mut copies.is_paused, self.is_paused()) == self.is_paused() {
+            return false;
+        }
+
+        for (key, entry) in &mut copies.entries {
+            entry.failures = entry.failures.min(1);
+            copies.queue.insert(key.clone());
+        }
+        self.link.wake.notify_one();
+        true
+    }
+
     /// Whether the namespace's copies and claims in this member are known.
     pub(super) fn has_read(&self, namespace: &str) -> bool {
         let copies = self.link.copies.lock();
@@ -233,6 +257,9 @@ impl Planner {
         if std::mem::replace(&mut peer.is_read, is_read) != is_read {
             self.inputs.hub.mark(|dirty| dirty.claims = true);
             self.dirty.reports.extend(self.inputs.units.keys().cloned());
+        }
+        if peer.follow_pause() {
+            self.dirty.clusters.insert(name.to_owned());
         }
         peer.reachable.send_if_modified(|was| std::mem::replace(was, member.is_reachable()) != *was);
         if is_purging(&old) && member.is_reachable() && complete && peer.link.copies.lock().entries.is_empty() {

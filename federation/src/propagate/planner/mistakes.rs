@@ -39,8 +39,13 @@ impl Planner {
                 _ => {}
             }
             let is_wrong = policy.is_some_and(|policy| {
+                let further = self.inputs.policies.behaviours.get(&name).into_iter().flat_map(|it| it.named_clusters());
                 policy.invalid.is_some()
-                    || policy.spec.named_clusters().any(|it| !self.inputs.fleets.all.clusters.contains_key(it))
+                    || policy
+                        .spec
+                        .named_clusters()
+                        .chain(further)
+                        .any(|it| !self.inputs.fleets.all.clusters.contains_key(it))
             });
             let Some(unit) = self.unit(namespace, &name) else { continue };
             let is_mistaken = is_wrong || !notes.is_empty() || unit.notes.iter().any(is_mistake);

@@ -50,7 +50,7 @@ impl Inputs {
         let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
         let sites = locked.iter().map(|(cluster, peer, copies)| Site {
             cluster,
-            is_reachable: peer.member.is_reachable(),
+            is_writable: peer.is_writable(),
             is_probed: peer.member.reach != Reach::Unknown,
             copies,
             own_revision: (!self.hub.restore.lock().holds(&peer.link.uid)).then_some(self.hub.revision),
@@ -97,7 +97,7 @@ impl Planner {
             }
             Verdict::Done => {
                 unit.moving = None;
-                for peer in self.inputs.peers.values().filter(|peer| peer.member.is_reachable()) {
+                for peer in self.inputs.peers.values().filter(|peer| peer.is_writable()) {
                     peer.link.end_waits(namespace, &unit.name);
                 }
                 true

@@ -120,7 +120,7 @@ impl Inputs {
             serving: counts_nodes(namespace, unit).then_some(&self.fleets.serving),
             stateful,
             templates: &templates,
-            sites: self.sites(namespace, &templates),
+            sites: self.existing(namespace, &templates),
         };
 
         let next_record::Outcome { mut record, notes, review, warnings } = inputs.decide();

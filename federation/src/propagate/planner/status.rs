@@ -90,6 +90,7 @@ impl Inputs {
             report.notes.extend(self.unused_health_rule(unit));
             report.notes.extend(unit.rollout_note(namespace));
         }
+        report.note_pauses();
         report.truncate();
         report
     }
@@ -294,8 +295,10 @@ impl Planner {
         }
         let is_new =
             |condition: &&Value| !items(previous, "/conditions").iter().any(|old| old["reason"] == condition["reason"]);
-        let is_problem =
-            |condition: &&Value| condition["status"] == "False" && !EXPECTED.contains(&text(condition, "/reason"));
+        let is_problem = |condition: &&Value| {
+            condition["status"] == "False" && !EXPECTED.contains(&text(condition, "/reason"))
+                || condition["reason"] == "Drifted"
+        };
         let warnings: Vec<Value> =
             items(&status, "/conditions").iter().filter(is_problem).filter(is_new).cloned().collect();
         let path = format!("{}/status", name.resource().path(&name.namespace, &name.name));

@@ -225,6 +225,7 @@ impl Planner {
 
         let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
         self.note_conflict(key, &policies);
+        self.note_unplaced(key, policies.is_empty() && template.as_deref().is_some_and(Template::needs_placement));
         self.index_release(key, template.as_deref(), !policies.is_empty());
         if let Some(definition) = definition.filter(|_| template.is_some() || !placed.is_empty()) {
             self.need(&definition, placed);
@@ -251,7 +252,7 @@ impl Planner {
         let release = follower.and(subject.template).and_then(|template| self.inputs.release_of(template));
         let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
         for (name, peer) in self.inputs.peers_among(among) {
-            let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
+            let (link, is_reachable) = (&peer.link, peer.is_writable());
             if peer.is_purging() {
                 let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
                 link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));

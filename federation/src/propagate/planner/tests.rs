@@ -4,6 +4,7 @@ mod existing;
 mod grants;
 mod lab;
 mod late_writes;
+mod operating;
 mod rollouts;
 mod server;
 

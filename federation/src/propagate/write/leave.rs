@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Done, Task, held};
+use super::{Done, Task, held, paused};
 use crate::client::{Error, Request, items, text};
 use crate::propagate::deletion::Options;
 use crate::propagate::link::{Link, Observed, Step};
@@ -12,6 +12,9 @@ use crate::propagate::{FIELD_MANAGER, MANAGED_LABEL, claims, kinds, marks};
 
 pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) -> Result<Done, Error> {
     let pending = Done::Unsettled(State::DeletionPending, String::new());
+    if let Some(done) = paused(link, State::DeletionPending, "removed") {
+        return Ok(done);
+    }
     // In either case the planner has been informed, and decides again.
     let is_refused = match step {
         Step::Remove => holds_claims(link, task, copy).await?,
@@ -51,6 +54,9 @@ pub(super) async fn replace(link: &Link, task: &Task, copy: &Observed, target: &
     }
     if !options.orphans() && (target.template.holds_data() || holds_claims(link, task, copy).await?) {
         return Ok(None);
+    }
+    if let Some(done) = paused(link, State::Pending, "replaced") {
+        return Ok(Some(done));
     }
     if link.is_held(Some(copy), &copy.template_uid).await? {
         return Ok(Some(held(State::Pending)));

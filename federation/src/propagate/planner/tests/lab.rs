@@ -26,6 +26,8 @@ pub(super) struct Lab {
     /// The members that the hub cannot reach.
     pub lost: BTreeSet<&'static str>,
     pub drained: BTreeSet<&'static str>,
+    pub paused: BTreeSet<&'static str>,
+    pub is_upgraded: bool,
     /// Fields of the Clusters' status, by name.
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
@@ -57,6 +59,8 @@ impl Lab {
             us,
             lost: BTreeSet::new(),
             drained: BTreeSet::new(),
+            paused: BTreeSet::new(),
+            is_upgraded: true,
             statuses,
             strains,
             fetch: crate::fetch::without_network(),
@@ -93,6 +97,7 @@ impl Lab {
             let metadata = json!({"name": name, "uid": format!("{name}-{}", self.joins)});
             let mut cluster = json!({"metadata": metadata, "status": self.statuses[name]});
             cluster["status"]["clusterID"] = self.statuses[name].get("clusterID").cloned().unwrap_or_else(|| json!(id));
+            cluster["spec"]["paused"] = json!(self.paused.contains(name));
             if self.drained.contains(name) {
                 cluster["spec"]["taints"] = json!([{"key": crate::placement::DRAIN_TAINT, "effect": "NoExecute"}]);
             }
@@ -132,6 +137,7 @@ impl Lab {
         let clock = planner.inputs.hub.rest.env().clock.clone();
         let end = clock.now() + time;
         planner.fetch = Arc::clone(&self.fetch);
+        planner.inputs.is_upgraded = self.is_upgraded;
         while clock.now() < end {
             self.show_members(&mut planner);
             planner.check_moves();
@@ -175,6 +181,12 @@ impl Lab {
     pub(super) fn report(&self, placement: &str) -> Value {
         let name = decision::name(&PolicyName { namespace: "shop".into(), name: placement.into() }, "shop");
         self.hub.get("placementdecisions", "", &name).unwrap_or_default()["status"].clone()
+    }
+
+    /// The messages of the hub's Events with this reason.
+    pub(super) fn events(&self, reason: &str) -> Vec<String> {
+        let events = self.hub.history().into_iter().filter(|(_, event)| event["reason"] == reason);
+        events.map(|(_, event)| text(&event, "/message").to_owned()).collect()
     }
 
     pub(super) fn reasons(&self, placement: &str) -> Vec<String> {
