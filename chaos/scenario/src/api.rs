@@ -28,6 +28,13 @@ impl Failure {
         self.0.code()
     }
 
+    /// Whether a write may succeed later as it is, once a member, a webhook or a ServiceAccount is there. Server-side
+    /// apply also answers a value of the wrong type with 500, which no retry cures.
+    pub(crate) fn may_clear(&self) -> bool {
+        let causes = ["failed calling webhook", "conversion webhook", "error looking up service account"];
+        causes.iter().any(|cause| self.0.message().contains(cause)) || self.0.is_transient() && self.code() != Some(500)
+    }
+
     /// A member that throttles a request has answered it, so a scenario sees the 429.
     pub(crate) fn is_outage(&self) -> bool {
         self.0.is_transient() && !self.0.is_throttled()
@@ -47,8 +54,7 @@ impl std::error::Error for Failure {}
 
 pub(crate) struct Api {
     clients: Vec<Client>,
-    /// That of the first member.
-    config: kube::Config,
+    configs: Vec<kube::Config>,
     current: AtomicUsize,
     pub(crate) handle: Handle,
 }
@@ -66,25 +72,29 @@ impl Api {
     /// One configuration for each member.
     pub(crate) fn new(configs: Vec<kube::Config>, handle: &Handle) -> Result<Self> {
         let _context = handle.enter();
-        let config = configs.first().context("no member")?.clone();
+        anyhow::ensure!(!configs.is_empty(), "no member");
         let client = |mut config: kube::Config| {
             // A hidden retry would hide an outage.
             config.default_retry = false;
             kube::Client::try_from(config).map(|client| Client::new(client, Env::real()).with_timeout(REQUEST_TIMEOUT))
         };
-        let clients = configs.into_iter().map(client).collect::<Result<_, _>>()?;
-        Ok(Self { clients, config, current: AtomicUsize::new(0), handle: handle.clone() })
+        let clients = configs.iter().cloned().map(client).collect::<Result<_, _>>()?;
+        Ok(Self { clients, configs, current: AtomicUsize::new(0), handle: handle.clone() })
     }
 
     /// The same members, with a choice of its own among them.
     pub(crate) fn starting_at(&self, member: usize) -> Self {
-        let (clients, config) = (self.clients.clone(), self.config.clone());
-        Self { clients, config, current: AtomicUsize::new(member), handle: self.handle.clone() }
+        Self {
+            clients: self.clients.clone(),
+            configs: self.configs.clone(),
+            current: AtomicUsize::new(member),
+            handle: self.handle.clone(),
+        }
     }
 
     /// A client of the member at `HOST:PORT`, which must have a certificate of the same CA.
     pub(crate) fn at(&self, address: &str) -> Result<Self> {
-        let mut config = self.config.clone();
+        let mut config = self.configs[0].clone();
         config.cluster_url = format!("https://{address}").parse()?;
         Self::new(vec![config], &self.handle)
     }
@@ -92,6 +102,19 @@ impl Api {
     /// A client that never moves to another member.
     pub(crate) fn only(&self, member: usize) -> Self {
         Self { clients: vec![self.clients[member].clone()], ..self.starting_at(0) }
+    }
+
+    /// For a proxy: a client of each member that adds no credentials, retries nothing, and lets watches idle.
+    pub(crate) fn anonymous_clients(&self) -> Result<Vec<kube::Client>> {
+        let _context = self.handle.enter();
+        let client = |mut config: kube::Config| {
+            config.auth_info = kube::config::AuthInfo::default();
+            config.default_retry = false;
+            config.read_timeout = None;
+            Ok(kube::Client::try_from(config)?)
+        };
+
+        self.configs.iter().cloned().map(client).collect()
     }
 
     pub(crate) fn members(&self) -> usize {

@@ -1,10 +1,9 @@
 //! The command line of `quorate-chaos scenario`, and what `quorate-chaos clean` does to an existing cluster.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use quorate_env::{Clock, Random};
 use quorate_lab::clock::ProcessClock;
@@ -17,17 +16,18 @@ use tokio::runtime::Runtime;
 use crate::api::{self, Api};
 use crate::existing::{self, Leftovers};
 use crate::fault::pods;
+use crate::input::{Application, Input};
+use crate::plan;
 use crate::report::{self, Report};
 use crate::run::{self, Outcome, Own};
+use crate::spec::Scenario;
 use crate::spec::step::{Action, Step, faults};
 use crate::spec::target::Target;
 use crate::spec::topology::{Role, Topology};
-use crate::spec::{self, Scenario};
 use crate::testbed::{self, Programs};
+use crate::trace::Trace;
 use crate::validate::{self, Mode};
 use crate::world::{World, say};
-use crate::yaml::Problem;
-use crate::{images, manifests, plan};
 
 const RUN_ID_LENGTH: usize = 6;
 
@@ -71,83 +71,69 @@ pub struct ScenarioFlags {
     /// Do not ask before the first fault.
     #[arg(long, requires = "kubeconfig")]
     yes: bool,
+    /// For `explore`: write the operator's writes and the objects after each step.
+    #[arg(long, hide = true, conflicts_with = "kubeconfig")]
+    trace: Option<PathBuf>,
 }
 
 impl ScenarioFlags {
     /// Returns how many verdicts failed. Must be called before any thread is started.
     pub fn run(&self) -> Result<usize> {
-        let name = self.file.file_stem().unwrap_or_default().to_string_lossy();
-        let mut scenario = spec::read(&spec::read_text(&self.file)?, &name).map_err(|problem| self.locate(problem))?;
-        scenario.seed = self.seed.unwrap_or(scenario.seed);
-        scenario.continue_on_failure |= self.continue_on_failure;
+        let started = Clock::real().wall();
+        let reports = if self.dry_run { &[] } else { self.report.as_slice() };
+        let refused = |error: &anyhow::Error| report_refusal(&self.file, reports, error);
+
+        let mut input = Input::read(&self.file).inspect_err(refused)?;
+        input.scenario.seed = self.seed.unwrap_or(input.scenario.seed);
+        input.scenario.continue_on_failure |= self.continue_on_failure;
+        let Some(mut outcome) = self.check_and_run(&input).inspect_err(refused)? else {
+            say("dry run: nothing was started or changed");
+            return Ok(0);
+        };
+
+        if let Some(path) = &self.trace {
+            let trace = Trace {
+                checkpoints: std::mem::take(&mut outcome.checkpoints),
+                faults_took_effect: outcome.recording.faults.iter().all(|fault| fault.took_effect),
+                errors: outcome.errors.clone(),
+            };
+            std::fs::write(path, serde_json::to_vec(&trace)?)?;
+        }
+
+        let command = repeat_command(self.seed.is_none().then_some(input.scenario.seed));
+        publish(&Report::new(&input.scenario, outcome, command, started), &self.report)
+    }
+
+    /// None for a dry run.
+    fn check_and_run(&self, input: &Input) -> Result<Option<Outcome>> {
+        let scenario = &input.scenario;
         let mode = match self.kubeconfig {
             Some(_) => Mode::Existing { allow_cluster_faults: self.allow_cluster_faults },
             None => Mode::Own { has_upgrade_binary: self.upgrade_to.is_some() },
         };
         if let Some(file) = &self.from_snapshot {
             ensure!(file.is_file(), "there is no file {}; write it with `quorate snapshot save`", file.display());
-            validate::copy::check(&scenario).map_err(|problem| self.locate(problem))?;
+            validate::copy::check(scenario).map_err(|problem| input.locate(problem))?;
         }
-        let plan = validate::check(&scenario, mode).and_then(|()| plan::draw(&scenario.faults, scenario.seed));
-        let plan = plan.map_err(|problem| self.locate(problem))?;
+        let plan = validate::check(scenario, mode).and_then(|()| plan::draw(&scenario.faults, scenario.seed));
+        let plan = plan.map_err(|problem| input.locate(problem))?;
         self.report.iter().try_for_each(|path| report::check_path(path))?;
-        let (run_id, started) = (Random::from_os().suffix(RUN_ID_LENGTH), Clock::real().wall());
-        let outcome = match (&scenario.topology, &self.kubeconfig) {
-            (Some(topology), _) => self.run_own(&scenario, &topology.value, &plan, &run_id)?,
-            (None, kubeconfig) => {
-                self.run_existing(&scenario, kubeconfig.as_ref().context("no --kubeconfig")?, &plan, &run_id)?
-            }
-        };
-        let Some(outcome) = outcome else {
-            say("dry run: nothing was started or changed");
-            return Ok(0);
-        };
-        let command = report::repeat_command(
-            std::env::args_os().map(|word| word.to_string_lossy().into_owned()),
-            self.seed.is_none().then_some(scenario.seed),
-        );
-        let report = Report::new(&scenario, outcome, command, started);
-        say(report.summary());
-        for path in &self.report {
-            report.write(path)?;
-            say(format_args!("report: {}", path.display()));
+
+        let run_id = Random::from_os().suffix(RUN_ID_LENGTH);
+        match &self.kubeconfig {
+            Some(kubeconfig) => self.run_existing(input, kubeconfig, &plan, &run_id),
+            None => self.run_own(input, &plan, &run_id),
         }
-        say(format_args!("violations: {}", report.failures()));
-        Ok(report.failures())
     }
 
-    fn locate(&self, problem: Problem) -> anyhow::Error {
-        anyhow!("{}: {}", self.place(problem.line), problem.message)
-    }
-
-    fn place(&self, line: usize) -> String {
-        format!("{}:{line}", self.file.display())
-    }
-
-    fn run_own(
-        &self,
-        scenario: &Scenario,
-        topology: &Topology,
-        plan: &[Step],
-        run_id: &str,
-    ) -> Result<Option<Outcome>> {
-        let folder = self.file.parent().unwrap_or(Path::new(""));
-        let (mut objects, mut archives, mut available) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for file in &scenario.manifests {
-            let (path, place) = (folder.join(&file.value), self.place(file.line));
-            ensure!(path.exists(), "{place}: there is no file {}; paths are relative to the scenario", path.display());
-            objects.extend(manifests::read(&path)?);
-        }
-        for file in &scenario.images {
-            let path = std::path::absolute(folder.join(&file.value))?;
-            available.extend(images::names_in(&path).with_context(|| self.place(file.line))?);
-            archives.push(path);
-        }
-        archives.extend(images::check(&objects, &available)?);
-        let values: Vec<_> = objects.iter().map(|manifest| &manifest.object).collect();
+    fn run_own(&self, input: &Input, plan: &[Step], run_id: &str) -> Result<Option<Outcome>> {
+        let scenario = &input.scenario;
+        let folder = input.absolute_folder()?;
+        let Application { manifests, archives } = input.application()?;
+        let values: Vec<_> = manifests.iter().map(|manifest| &manifest.object).collect();
         let snapshot = self.from_snapshot.as_deref().map(std::path::absolute).transpose()?;
         if snapshot.is_none() {
-            validate::selectors::check(scenario, &values).map_err(|problem| self.locate(problem))?;
+            validate::selectors::check(scenario, &values).map_err(|problem| input.locate(problem))?;
         }
         let binary = self.binary.clone().map_or_else(quorate_binary, Ok)?;
         let upgrade_to = self.upgrade_to.as_deref().map(program).transpose()?;
@@ -157,27 +143,27 @@ impl ScenarioFlags {
             ensure!(status.status.success(), "--from-snapshot: {}", String::from_utf8_lossy(&status.stderr).trim());
         }
         announce(scenario, plan);
-        let machines = topology.machines.iter().map(|machine| format!("{} ({})", machine.name, machine.zone));
-        say(format_args!("machines: {}", machines.collect::<Vec<_>>().join(", ")));
+        if let Some(topology) = &scenario.topology {
+            let machines = topology.value.machines.iter().map(|machine| format!("{} ({})", machine.name, machine.zone));
+            say(format_args!("machines: {}", machines.collect::<Vec<_>>().join(", ")));
+        }
         if self.dry_run {
             return Ok(None);
         }
-        let line = scenario.topology.as_ref().map_or(1, |topology| topology.line);
-        check_machine(scenario, topology, programs.snapshot.is_none()).with_context(|| self.place(line))?;
+        if let Some(topology) = &scenario.topology {
+            check_machine(scenario, &topology.value, programs.snapshot.is_none())
+                .with_context(|| input.place(topology.line))?;
+        }
         for path in [&programs.binary].into_iter().chain(&programs.upgrade_to) {
             let version = run_words(&[&path.to_string_lossy(), "version"]);
             version.with_context(|| format!("{} does not run; name a `quorate` binary", path.display()))?;
         }
-        Ok(Some(run::own(scenario, plan, run_id, Own { topology, manifests: objects, programs, keep: self.keep })))
+        let is_trial = self.trace.is_some();
+        Ok(Some(Own { scenario, plan, run_id, folder, manifests, programs, keep: self.keep, is_trial }.run()))
     }
 
-    fn run_existing(
-        &self,
-        scenario: &Scenario,
-        kubeconfig: &Path,
-        plan: &[Step],
-        run_id: &str,
-    ) -> Result<Option<Outcome>> {
+    fn run_existing(&self, input: &Input, kubeconfig: &Path, plan: &[Step], run_id: &str) -> Result<Option<Outcome>> {
+        let scenario = &input.scenario;
         let runtime = Runtime::new()?;
         let (api, server) = connect(kubeconfig, self.context.as_deref(), &runtime)?;
         let apis = [api];
@@ -185,14 +171,14 @@ impl ScenarioFlags {
         for name in scenario.namespace_names() {
             let found = apis[0].get(&format!("/api/v1/namespaces/{name}"));
             let is_missing = found.is_err_and(|failure| failure.code() == Some(404));
-            ensure!(!is_missing, "{}: the cluster has no namespace {name:?}; check `namespaces`", self.place(1));
+            ensure!(!is_missing, "{}: the cluster has no namespace {name:?}; check `namespaces`", input.place(1));
         }
         for (line, selector) in validate::selectors::selectors(scenario) {
-            pods::matching(&world, &Target::Pods(selector.clone())).with_context(|| self.place(line))?;
+            pods::matching(&world, &Target::Pods(selector.clone())).with_context(|| input.place(line))?;
         }
         let mut previews = Vec::new();
         for fault in faults(&scenario.faults) {
-            let targets = existing::preview(&world, fault).with_context(|| self.place(fault.line))?;
+            let targets = existing::preview(&world, fault).with_context(|| input.place(fault.line))?;
             previews.push(format!("`{fault}` can hit: {targets}"));
         }
         announce(scenario, plan);
@@ -209,6 +195,35 @@ impl ScenarioFlags {
     }
 }
 
+pub(crate) fn repeat_command(seed: Option<u64>) -> String {
+    report::repeat_command(std::env::args_os().map(|word| word.to_string_lossy().into_owned()), seed)
+}
+
+/// Prints and writes the report. Returns how many verdicts failed.
+pub(crate) fn publish(report: &Report, paths: &[PathBuf]) -> Result<usize> {
+    say(report.summary());
+    for path in paths {
+        report.write(path)?;
+        say(format_args!("report: {}", path.display()));
+    }
+
+    say(format_args!("violations: {}", report.failures()));
+    Ok(report.failures())
+}
+
+/// CI would otherwise show no result, or that of an earlier run.
+pub(crate) fn report_refusal(file: &Path, paths: &[PathBuf], error: &anyhow::Error) {
+    let scenario =
+        Scenario { name: file.file_stem().unwrap_or_default().to_string_lossy().into_owned(), ..Scenario::default() };
+    let report = Report::new(&scenario, Outcome::failed(error), repeat_command(None), Clock::real().wall());
+
+    for path in paths.iter().filter(|path| report::check_path(path).is_ok()) {
+        if let Err(error) = report.write(path) {
+            say(format_args!("{error:#}"));
+        }
+    }
+}
+
 fn announce(scenario: &Scenario, plan: &[Step]) {
     say(format_args!(
         "scenario {}, seed {}, in {}",
@@ -221,7 +236,7 @@ fn announce(scenario: &Scenario, plan: &[Step]) {
     loads.chain(plan::outline(plan)).chain(expectations).for_each(|line| say(format_args!("  {line}")));
 }
 
-fn program(path: &Path) -> Result<PathBuf> {
+pub(crate) fn program(path: &Path) -> Result<PathBuf> {
     let found = Some(path.to_owned()).filter(|path| path.is_file()).or_else(|| on_path(path));
     Ok(found
         .with_context(|| format!("there is no program {}; name a `quorate` binary", path.display()))?

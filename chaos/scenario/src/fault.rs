@@ -85,7 +85,12 @@ pub(crate) fn run(world: &World<'_>, guard: &Guard<'_>, steps: &[Step], healthy_
                 }
             }),
             Step::Fault(fault) => inject(world, fault),
+            Step::Task(task) => crate::task::run(world, task),
+            Step::ApiFault(fault, steps) => {
+                crate::operator::inject::run(world, fault, &|| run(world, guard, steps, healthy_pods));
+            }
         }
+        let settles = settles.map(|pods| world.pods_after_task.lock().unwrap_or(pods));
         match settles.filter(|_| interrupt::check().is_ok()).map(|pods| settle(world, pods)) {
             Some(Ok(since)) => {
                 world.progress("healthy");

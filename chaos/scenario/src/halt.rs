@@ -81,6 +81,8 @@ impl<'a> Guard<'a> {
 fn longest(steps: &[Step], settle: Duration) -> Duration {
     let one = |step: &Step| match step {
         Step::Fault(fault) => fault.duration + settle,
+        Step::Task(task) => task.timeout.unwrap_or(settle) + settle,
+        Step::ApiFault(_, steps) => longest(steps, settle) + settle,
         Step::Wait(duration) => *duration,
         Step::Sequence(steps) | Step::Random { choices: steps, .. } => longest(steps, settle),
         Step::Parallel(steps) => {

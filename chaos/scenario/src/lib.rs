@@ -6,6 +6,7 @@
 //!
 //! Flow: `spec::read` → `validate` and `images` refuse bad input → `plan` draws the random faults → `testbed` builds the
 //! clusters, or `existing` connects to one → `load`, `observe` and `fault` write a `recording` → `verdict` → `report`.
+//! `task` runs the user's own steps, `operator` injects API faults, and `explore` generates and runs scenarios of both.
 //! Reading, validation, planning, verdicts and reports are pure.
 //!
 //! Invariants, and who checks them:
@@ -22,19 +23,28 @@ mod api;
 pub mod command;
 mod excerpt;
 mod existing;
+#[doc(hidden)]
+pub mod explore;
 mod fault;
 mod halt;
 mod images;
+mod input;
 mod load;
+mod local;
 mod manifests;
 mod observe;
+mod operator;
+mod pattern;
 mod plan;
 mod recording;
 mod report;
 mod run;
 mod spec;
+mod task;
 mod testbed;
+mod trace;
 mod validate;
 mod verdict;
+mod workspace;
 mod world;
 mod yaml;

@@ -11,9 +11,7 @@ use serde_json::Value;
 
 use crate::api::Api;
 use crate::spec::read_text;
-
-/// A CustomResourceDefinition, or a hub's own kinds, take a moment to be served.
-const DISCOVERY_DEADLINE: Duration = Duration::from_secs(30);
+use crate::world::say;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Manifest {
@@ -30,6 +28,9 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Manifest>> {
         return parse(path, &read_text(path)?);
     }
     let mut files: Vec<PathBuf> = std::fs::read_dir(path)?.flatten().map(|entry| entry.path()).collect();
+    for folder in files.iter().filter(|file| file.is_dir()) {
+        say(format_args!("warning: the subdirectory {} is not applied unless it is listed too", folder.display()));
+    }
     files.retain(|file| file.extension().is_some_and(|own| ["yaml", "yml", "json"].iter().any(|known| own == *known)));
     files.sort();
     Ok(files.iter().map(|file| parse(file, &read_text(file)?)).collect::<Result<Vec<_>>>()?.concat())
@@ -65,6 +66,10 @@ pub(crate) fn parse(file: &Path, content: &str) -> Result<Vec<Manifest>> {
             {
                 bail!("{}:{line}: the object has no {}; add it", file.display(), field[1..].replace('/', "."));
             }
+            if text(&object, "/metadata/annotations/helm.sh~1hook").starts_with("test") {
+                say(format_args!("{}:{line}: leaving out a Helm test, as `helm install` does", file.display()));
+                continue;
+            }
             manifests.push(Manifest { file: file.to_owned(), line, source: source.clone(), object });
         }
     }
@@ -85,32 +90,53 @@ impl Manifest {
     fn path(&self, api: &Api, default_namespace: &str) -> Result<String> {
         let (version, kind) = (text(&self.object, "/apiVersion"), text(&self.object, "/kind"));
         let base = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
-        let resource = await_until("the kind to be served", DISCOVERY_DEADLINE, || {
-            let list = api.get(&base)?;
-            let is_it = |resource: &&Value| text(resource, "/kind") == kind && !text(resource, "/name").contains('/');
-            Ok(items(&list, "/resources").iter().find(is_it).cloned())
-        })?;
+        let unserved = "the kind is not served; check `apiVersion` and `kind`, or add its definition";
+        let list = api.get(&base).context(unserved)?;
+        let is_it = |resource: &&Value| text(resource, "/kind") == kind && !text(resource, "/name").contains('/');
+        let resource = items(&list, "/resources").iter().find(is_it).context(unserved)?;
         let namespace = self.object.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or(default_namespace);
         let scope =
             if resource["namespaced"] == true { format!("/namespaces/{}", escape(namespace)) } else { String::new() };
-        Ok(format!("{base}{scope}/{}/{}", text(&resource, "/name"), escape(text(&self.object, "/metadata/name"))))
+        Ok(format!("{base}{scope}/{}/{}", text(resource, "/name"), escape(text(&self.object, "/metadata/name"))))
+    }
+
+    /// Returns the object's path. The outer error may clear by itself; the inner one is final.
+    fn apply(&self, api: &Api, default_namespace: &str) -> Result<Result<String>> {
+        let path = self.path(api, default_namespace).with_context(|| self.title())?;
+        let call = Request::apply(&path, "quorate-chaos", &self.object).query("fieldValidation", "Strict");
+
+        match api.json(&call) {
+            Err(failure) if failure.may_clear() => Err(failure).context(self.title()),
+            answer => Ok(answer.map(|_| path).with_context(|| self.title())),
+        }
     }
 }
 
-/// Applies all of them in order, and waits until their workloads are ready.
+/// Applies Namespaces first and the rest in order, and waits until the workloads are ready. An object that has to wait
+/// for its definition or a webhook does not hold up later ones, which may be what it waits for.
 pub(crate) fn deploy(manifests: &[Manifest], api: &Api, namespace: &str, deadline: Duration) -> Result<()> {
-    let mut paths = Vec::new();
-    for manifest in manifests {
-        let path = manifest.path(api, namespace).with_context(|| manifest.title())?;
-        let call = Request::apply(&path, "quorate-chaos", &manifest.object).query("fieldValidation", "Strict");
-        // Server-side apply answers a value of the wrong type with 500, which no retry cures.
-        let applied = api
-            .json(&call)
-            .or_else(|failure| if failure.code() == Some(500) { Err(failure) } else { api.retry(&call) });
-        applied.with_context(|| manifest.title())?;
-        paths.push(path);
-    }
-    for (manifest, path) in manifests.iter().zip(paths) {
+    let mut pending: Vec<&Manifest> = manifests.iter().collect();
+    pending.sort_by_key(|manifest| text(&manifest.object, "/kind") != "Namespace");
+
+    let mut applied = Vec::new();
+    await_until("applying the manifests", deadline, || {
+        let mut obstacle = None;
+        for manifest in std::mem::take(&mut pending) {
+            match manifest.apply(api, namespace) {
+                Ok(Ok(path)) => applied.push((manifest, path)),
+                Ok(Err(refusal)) => return Ok(Some(Err(refusal))),
+                Err(error) => {
+                    obstacle.get_or_insert(error);
+                    pending.push(manifest);
+                }
+            }
+        }
+        obstacle.map_or(Ok(Some(Ok(()))), Err)
+    })??;
+
+    // Other objects have nothing to wait for, and an operator may have consumed them already.
+    applied.retain(|(manifest, _)| text(&manifest.object, "/kind") == "DaemonSet" || readiness(&manifest.object).1 > 0);
+    for (manifest, path) in applied {
         await_until(&format!("{} to be ready", manifest.title()), deadline, || {
             let (ready, wanted) = readiness(&api.get(&path)?);
             ensure!(ready >= wanted, "{ready} of {wanted} replicas are ready");

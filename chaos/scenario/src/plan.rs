@@ -28,7 +28,10 @@ impl Planner {
         self.steps += 1;
         Ok(match step {
             Step::Fault(fault) => Step::Fault(Box::new(Fault { seed: self.random.u64(), ..(**fault).clone() })),
-            Step::Wait(_) => step.clone(),
+            Step::Wait(_) | Step::Task(_) => step.clone(),
+            Step::ApiFault(fault, steps) => {
+                Step::ApiFault(fault.clone(), steps.iter().map(|step| self.draw(step)).collect::<Checked<_>>()?)
+            }
             Step::Sequence(steps) => Step::Sequence(steps.iter().map(|step| self.draw(step)).collect::<Checked<_>>()?),
             Step::Parallel(steps) => Step::Parallel(steps.iter().map(|step| self.draw(step)).collect::<Checked<_>>()?),
             Step::Random { line, count, choices } => {
@@ -52,6 +55,8 @@ pub(crate) fn outline(steps: &[Step]) -> Vec<String> {
     };
     let lines = steps.iter().flat_map(|step| match step {
         Step::Fault(fault) => vec![fault.to_string()],
+        Step::Task(task) => vec![task.to_string()],
+        Step::ApiFault(fault, steps) => group(&format!("{fault} during:"), steps),
         Step::Wait(duration) => vec![format!("wait {duration:?}")],
         Step::Sequence(steps) | Step::Random { choices: steps, .. } => group("in sequence:", steps),
         Step::Parallel(steps) => group("in parallel:", steps),

@@ -74,7 +74,8 @@ pub(crate) fn repeat_command(words: impl Iterator<Item = String>, seed: Option<u
 impl Report {
     pub(crate) fn new(scenario: &Scenario, outcome: Outcome, command: String, started: Timestamp) -> Self {
         let failovers = failover::measure(&outcome.recording);
-        let verdicts = verdict::judge(&scenario.expect, &outcome.recording, &failovers, &outcome.errors);
+        let mut verdicts = verdict::judge(&scenario.expect, &outcome.recording, &failovers, &outcome.errors);
+        verdicts.extend(outcome.verdicts);
         Self {
             format_version: FORMAT_VERSION,
             name: scenario.name.clone(),

@@ -1,9 +1,11 @@
 //! The phases of a run: deploy, warm up, inject the faults, read the writes back, clean up.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_lab::await_until::await_until;
 use quorate_lab::interrupt;
@@ -12,7 +14,9 @@ use tokio::runtime::Runtime;
 
 use crate::existing::{self, Leftovers};
 use crate::halt::Guard;
+use crate::local::{self, Scratch};
 use crate::manifests::{self, Manifest};
+use crate::operator::Operator;
 use crate::recording::Recording;
 use crate::spec::Scenario;
 use crate::spec::load::Probe;
@@ -20,8 +24,11 @@ use crate::spec::step::{Action, Step, faults};
 use crate::spec::target::Target;
 use crate::spec::topology::Topology;
 use crate::testbed::{self, Programs, Testbed};
+use crate::trace::Checkpoint;
+use crate::verdict::Verdict;
+use crate::workspace::Workspace;
 use crate::world::{World, say};
-use crate::{fault, load, observe, validate};
+use crate::{fault, load, observe, task, validate};
 
 /// For this long the number of a copy's ready pods must not change.
 const STEADY: Duration = Duration::from_secs(5);
@@ -34,37 +41,112 @@ const BASELINE: Duration = Duration::from_secs(1);
 pub(crate) struct Outcome {
     pub(crate) recording: Recording,
     pub(crate) errors: Vec<String>,
+    /// Beside those that follow from the recording.
+    pub(crate) verdicts: Vec<Verdict>,
+    pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
+impl Outcome {
+    pub(crate) fn failed(error: &anyhow::Error) -> Self {
+        Self { errors: vec![format!("{error:#}")], ..Self::default() }
+    }
+}
+
+/// A run that builds its cluster, and removes it again.
 pub(crate) struct Own<'a> {
-    pub(crate) topology: &'a Topology,
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) plan: &'a [Step],
+    pub(crate) run_id: &'a str,
+    pub(crate) folder: PathBuf,
     pub(crate) manifests: Vec<Manifest>,
     pub(crate) programs: Programs,
     pub(crate) keep: bool,
+    pub(crate) is_trial: bool,
 }
 
-/// Builds the topology, and removes it again. Must be called before any thread is started.
-pub(crate) fn own(scenario: &Scenario, plan: &[Step], run_id: &str, own: Own<'_>) -> Outcome {
-    let run = || {
-        let lab = testbed::enter(own.keep)?;
+impl Own<'_> {
+    /// Must be called before any thread is started.
+    pub(crate) fn run(&self) -> Outcome {
+        let outcome = match &self.scenario.topology {
+            Some(topology) => self.in_topology(&topology.value),
+            None => self.on_loopback(),
+        };
+
+        outcome.unwrap_or_else(|error| Outcome::failed(&error))
+    }
+
+    fn in_topology(&self, topology: &Topology) -> anyhow::Result<Outcome> {
+        let lab = testbed::enter(self.keep)?;
         interrupt::watch()?;
         let runtime = Runtime::new()?;
-        let testbed = Testbed::new(lab, scenario, own.topology, own.programs)?;
+        let testbed = Testbed::new(lab, self.scenario, topology, self.programs.clone())?;
         say(format_args!("logs and data are in {} while the scenario runs", testbed.directory().display()));
-        let apis = testbed.start(&scenario.namespace_names(), runtime.handle())?;
-        let world = World::new(scenario, run_id, &apis, Some(&testbed));
+
+        let apis = testbed.start(&self.scenario.namespace_names(), runtime.handle())?;
+        let world = World::new(self.scenario, self.run_id, &apis, Some(&testbed));
         if testbed.is_copy() {
             await_copy(&world)?;
         }
-        say(format_args!("applying objects: {}", own.manifests.len()));
-        manifests::deploy(&own.manifests, &apis[0], scenario.namespace(), scenario.settle_timeout)
-            .map_err(|error| anyhow::anyhow!("{error:#}{}", explain_pods(&world)))?;
-        let mut outcome = exercise(&world, plan);
+
+        let workspace = Workspace {
+            folder: self.folder.clone(),
+            scratch: testbed.directory().to_owned(),
+            kubeconfig: testbed.file(0, "kubeconfig"),
+            pki: testbed.file(0, "pki"),
+            is_isolated: true,
+        };
+        let mut outcome = self.deploy_and_exercise(world, &workspace)?;
         outcome.errors.extend(testbed.crashes());
         say("cleaning up");
-        anyhow::Ok(outcome)
-    };
-    run().unwrap_or_else(|error| Outcome { errors: vec![format!("{error:#}")], ..Outcome::default() })
+        Ok(outcome)
+    }
+
+    fn on_loopback(&self) -> anyhow::Result<Outcome> {
+        interrupt::watch()?;
+        let scratch = Scratch::create(self.keep)?;
+        let runtime = Runtime::new()?;
+        say(format_args!("logs and data are in {} while the scenario runs", scratch.path.display()));
+
+        let data = scratch.path.join("data");
+        let (_cluster, api) =
+            local::start_cluster(&self.programs.binary, &data, &self.scenario.namespace_names(), runtime.handle())?;
+
+        let workspace = Workspace {
+            folder: self.folder.clone(),
+            scratch: scratch.path.clone(),
+            kubeconfig: data.join("kubeconfig"),
+            pki: data.join("pki"),
+            is_isolated: false,
+        };
+        self.deploy_and_exercise(World::new(self.scenario, self.run_id, &[api], None), &workspace)
+    }
+
+    fn deploy_and_exercise(&self, world: World<'_>, workspace: &Workspace) -> anyhow::Result<Outcome> {
+        let prepare = |spec| Operator::prepare(spec, self.scenario.namespace(), workspace, &world.apis[0]);
+        let operator = self.scenario.operator.as_ref().map(prepare).transpose()?;
+
+        let mut world = world;
+        world.workspace = Some(workspace);
+        world.operator = operator.as_ref();
+        world.checkpoints = self.is_trial.then(Mutex::default);
+
+        set_up(&world, self.manifests.clone()).map_err(|error| anyhow::anyhow!("{error:#}{}", explain_pods(&world)))?;
+        Ok(exercise(&world, self.plan))
+    }
+}
+
+fn set_up(world: &World<'_>, mut manifests: Vec<Manifest>) -> anyhow::Result<()> {
+    let scenario = world.scenario;
+    say(format_args!("applying objects: {}", manifests.len()));
+    let webhook_dependents = world.operator.and_then(|operator| operator.adopt_webhooks(&mut manifests));
+    manifests::deploy(&manifests, &world.apis[0], scenario.namespace(), scenario.settle_timeout)?;
+
+    for step in &scenario.setup {
+        say(format_args!("setup: {step}"));
+        task::perform(world, step).with_context(|| format!("setup: `{step}`"))?;
+    }
+
+    world.operator.map_or(Ok(()), |operator| operator.start(world, webhook_dependents))
 }
 
 /// Simulated nodes start every pod anew, and until they have, the pods' statuses are those of the snapshot.
@@ -114,11 +196,15 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
         let _finish = Finish(world);
         observe::start(world, scope);
         load::start(world, scope).and_then(|()| {
-            say("waiting for the load to succeed");
+            if !world.scenario.load.is_empty() {
+                say("waiting for the load to succeed");
+            }
             fault::settle(world, 0).context("no fault was injected; check the load, or raise `settleTimeout`")?;
             sample_pods();
             world.start_clock();
-            world.sleep(BASELINE);
+            if !world.scenario.load.is_empty() {
+                world.sleep(BASELINE);
+            }
             let pods = fault::lasting_pods(world);
             let guard = Arc::new(Guard::new(world, plan));
             let watcher = Arc::clone(&guard);
@@ -142,7 +228,9 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
     errors.extend(
         full.map(|load| format!("{} stopped after {} requests; lower its rate", load.name, load::MAX_REQUESTS)),
     );
-    Outcome { recording, errors }
+
+    let checkpoints = world.checkpoints.as_ref().map(|all| std::mem::take(&mut *all.lock())).unwrap_or_default();
+    Outcome { recording, errors, verdicts: std::mem::take(&mut *world.verdicts.lock()), checkpoints }
 }
 
 /// Why pods are not ready, a line for each.

@@ -2,9 +2,11 @@
 
 pub(crate) mod expectation;
 pub(crate) mod load;
+pub(crate) mod operator;
 mod path;
 pub(crate) mod step;
 pub(crate) mod target;
+pub(crate) mod task;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod topology;
@@ -17,14 +19,16 @@ use anyhow::{Context, Result, bail, ensure};
 
 use self::expectation::Expectation;
 use self::load::Load;
+use self::operator::OperatorSpec;
 use self::step::Step;
+use self::task::Task;
 use self::topology::Topology;
 use crate::yaml::{self, Checked, Node, Typed};
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_LOADS: usize = 16;
 const DEFAULT_SETTLE: Duration = Duration::from_secs(60);
-const KEYS: [&str; 13] = [
+const KEYS: [&str; 17] = [
     "name",
     "description",
     "seed",
@@ -32,7 +36,11 @@ const KEYS: [&str; 13] = [
     "images",
     "namespaces",
     "manifests",
+    "directory",
+    "setup",
+    "operator",
     "load",
+    "steps",
     "faults",
     "expect",
     "allowQuorumLoss",
@@ -47,18 +55,24 @@ pub(crate) struct At<T> {
     pub(crate) value: T,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) seed: u64,
-    /// None for a scenario that runs against an existing cluster.
+    /// None for a scenario that runs against an existing cluster, or with a local operator.
     pub(crate) topology: Option<At<Topology>>,
     pub(crate) images: Vec<At<String>>,
     /// The first is the default of manifests, Service names and API writes.
     pub(crate) namespaces: Vec<At<String>>,
     pub(crate) manifests: Vec<At<String>>,
+    /// The base of relative paths, itself relative to the file.
+    pub(crate) directory: Option<At<String>>,
+    /// After the manifests, and before the operator is awaited.
+    pub(crate) setup: Vec<Task>,
+    pub(crate) operator: Option<OperatorSpec>,
     pub(crate) load: Vec<Load>,
+    /// Under `steps` or `faults`.
     pub(crate) faults: Vec<Step>,
     pub(crate) expect: Vec<At<Expectation>>,
     pub(crate) allow_quorum_loss: bool,
@@ -69,6 +83,11 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
+    /// In the order in which they run.
+    pub(crate) fn tasks(&self) -> Vec<&Task> {
+        self.setup.iter().chain(step::tasks(&self.faults)).collect()
+    }
+
     pub(crate) fn namespace_names(&self) -> Vec<&str> {
         let named: Vec<&str> = self.namespaces.iter().map(|name| name.value.as_str()).collect();
         if named.is_empty() { vec!["default"] } else { named }
@@ -83,7 +102,15 @@ impl Scenario {
 pub(crate) fn read(text: &str, default_name: &str) -> Checked<Scenario> {
     read_fields(text, default_name).map_err(|mut problem| {
         // Text copied from a web page has them, and no editor shows them.
-        if let Some(index) = text.lines().take(problem.line).position(|line| line.contains('\u{a0}')) {
+        let follows_key = |line: &str| {
+            line.split_once(":\u{a0}")
+                .is_some_and(|(key, _)| key.trim_start_matches([' ', '-']).chars().all(char::is_alphanumeric))
+        };
+        let after_key = text.lines().take(problem.line).position(follows_key);
+        if let Some(index) = after_key.filter(|_| problem.message.starts_with("invalid YAML")) {
+            problem.line = index + 1;
+            "a non-breaking space follows the key; replace it with a plain one".clone_into(&mut problem.message);
+        } else if let Some(index) = text.lines().take(problem.line).position(|line| line.contains('\u{a0}')) {
             let hint = format!(" (line {} has a non-breaking space; replace it with a plain one)", index + 1);
             problem.message.push_str(&hint);
         }
@@ -97,6 +124,16 @@ fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
     let string = |node: &Node| node.text().map(|text| text.trim().to_owned());
     let path = |node: &Node| Ok(At { line: node.line, value: path::read(node)? });
     let topology = fields.entry("topology").map(|at| Ok(At { line: at.line, value: topology::read(&at.value)? }));
+
+    let steps = match (fields.get("steps"), fields.entry("faults")) {
+        (Some(_), Some(faults)) => {
+            return yaml::refuse(faults.line, "`steps` and `faults` are two names of one list; merge them");
+        }
+        (Some(steps), None) => Ok(steps),
+        (None, None) if fields.get("operator").is_some() => fields.need("steps", "[apply: database.yaml]"),
+        (None, _) => fields.need("faults", "[{kill: leader, for: 5s}]"),
+    };
+
     let scenario = Scenario {
         name: fields.or("name", default_name.to_owned(), string)?,
         description: fields.or("description", String::new(), string)?,
@@ -105,8 +142,11 @@ fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
         images: fields.each("images", path)?,
         namespaces: fields.each("namespaces", |node| Ok(At { line: node.line, value: node.name(63)? }))?,
         manifests: fields.each("manifests", path)?,
+        directory: fields.get("directory").map(path).transpose()?,
+        setup: fields.each("setup", step::read_setup)?,
+        operator: fields.entry("operator").map(operator::read).transpose()?,
         load: fields.each("load", load::read)?,
-        faults: step::read_all(fields.need("faults", "[{kill: leader, for: 5s}]")?)?,
+        faults: step::read_all(steps?)?,
         expect: fields.each("expect", |node| Ok(At { line: node.line, value: expectation::read(node)? }))?,
         allow_quorum_loss: fields.or("allowQuorumLoss", false, Node::boolean)?,
         settle_timeout: fields.or("settleTimeout", DEFAULT_SETTLE, Node::duration)?,

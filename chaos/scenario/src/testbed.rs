@@ -133,7 +133,7 @@ impl Testbed {
         self.programs.snapshot.is_some()
     }
 
-    fn file(&self, cluster: usize, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, cluster: usize, name: &str) -> PathBuf {
         self.lab.dir.join(format!("{name}-{cluster}"))
     }
 

@@ -1,6 +1,7 @@
 //! What a scenario must satisfy beyond its syntax: names exist, and the faults suit the cluster that it runs on.
 
 pub(crate) mod copy;
+mod operator;
 mod quorum;
 pub(crate) mod selectors;
 
@@ -21,8 +22,10 @@ pub(crate) enum Mode {
 
 pub(crate) fn check(scenario: &Scenario, mode: Mode) -> Checked<()> {
     check_names(scenario)?;
+    operator::check(scenario, mode)?;
     match (mode, &scenario.topology) {
         (Mode::Own { has_upgrade_binary }, Some(topology)) => check_own(scenario, &topology.value, has_upgrade_binary),
+        (Mode::Own { .. }, None) if scenario.operator.is_some() => operator::check_local(scenario),
         (Mode::Own { .. }, None) => {
             refuse(1, "the scenario has no `topology`; add one, or name an existing cluster with --kubeconfig")
         }

@@ -13,9 +13,13 @@ use quorate_terminal::answer;
 use serde_json::Value;
 
 use crate::api::Api;
+use crate::operator::Operator;
 use crate::recording::{LoadRecord, Recording};
 use crate::spec::Scenario;
 use crate::testbed::Testbed;
+use crate::trace::Checkpoint;
+use crate::verdict::Verdict;
+use crate::workspace::Workspace;
 
 /// Marks the cordons, policies and ConfigMaps of a run with its id.
 pub(crate) const RUN_LABEL: &str = "chaos.quorate.io/run";
@@ -27,8 +31,17 @@ pub(crate) struct World<'a> {
     pub(crate) run_id: String,
     /// One for each cluster; the hub's comes first.
     pub(crate) apis: &'a [Api],
-    /// None for an existing cluster.
+    /// None without a topology.
     pub(crate) testbed: Option<&'a Testbed>,
+    /// None for an existing cluster.
+    pub(crate) workspace: Option<&'a Workspace>,
+    pub(crate) operator: Option<&'a Operator>,
+    /// Those of the tasks.
+    pub(crate) verdicts: Mutex<Vec<Verdict>>,
+    /// Kept only in a trial of `explore`.
+    pub(crate) checkpoints: Option<Mutex<Vec<Checkpoint>>>,
+    /// How many pods were ready after the last task that changed something.
+    pub(crate) pods_after_task: Mutex<Option<usize>>,
     pub(crate) recording: Mutex<Recording>,
     /// By cluster: the pods of the scenario's namespaces, as last listed.
     pub(crate) pods: Mutex<Vec<Vec<Value>>>,
@@ -51,6 +64,11 @@ impl<'a> World<'a> {
             run_id: run_id.to_owned(),
             apis,
             testbed,
+            workspace: None,
+            operator: None,
+            verdicts: Mutex::default(),
+            checkpoints: None,
+            pods_after_task: Mutex::default(),
             recording: Mutex::new(Recording { loads: loads.collect(), ..Recording::default() }),
             pods: Mutex::new(vec![Vec::new(); apis.len()]),
             acknowledged: Mutex::default(),
@@ -64,6 +82,10 @@ impl<'a> World<'a> {
 
     pub(crate) fn testbed(&self) -> Result<&'a Testbed> {
         self.testbed.context("this needs a topology")
+    }
+
+    pub(crate) fn workspace(&self) -> Result<&'a Workspace> {
+        self.workspace.context("this needs a cluster of the scenario's own")
     }
 
     /// The indexes of the clusters that run pods, which a hub does not.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_api::config_file::{self, Cause, Content};
 pub(crate) use quorate_api::config_file::{Entry, Node};
+use serde_json::Value;
 
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
@@ -39,6 +40,38 @@ pub(crate) fn parse(text: &str) -> Checked<Node> {
         refuse(error.line, message)
     })?;
     root.map_or_else(|| refuse(1, "the file is empty; start from a scenario in examples/chaos/"), Ok)
+}
+
+/// The node on one line, which reads back the same.
+pub(crate) fn flow(node: &Node) -> String {
+    let scalar = |text: &str, is_plain: bool| {
+        let is_safe = text.contains(|letter: char| letter.is_ascii_alphanumeric())
+            && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-+=/".contains(letter));
+        if is_plain && is_safe { text.to_owned() } else { Value::from(text).to_string() }
+    };
+
+    match &node.content {
+        Content::Scalar(text) => scalar(text, node.is_plain),
+        Content::List(items) => format!("[{}]", items.iter().map(flow).collect::<Vec<_>>().join(", ")),
+        Content::Map(entries) => {
+            let pair = |entry: &Entry| {
+                format!("{}: {}", scalar(&entry.key, !entry.key.eq_ignore_ascii_case("null")), flow(&entry.value))
+            };
+            format!("{{{}}}", entries.iter().map(pair).collect::<Vec<_>>().join(", "))
+        }
+        _ => "null".to_owned(),
+    }
+}
+
+/// Numbers and booleans are those that JSON would take; any other scalar is text.
+pub(crate) fn json(node: &Node) -> Value {
+    match &node.content {
+        Content::Scalar(text) if node.is_plain => serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into()),
+        Content::Scalar(text) => text.as_str().into(),
+        Content::List(items) => items.iter().map(json).collect(),
+        Content::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), json(&entry.value))).collect(),
+        _ => Value::Null,
+    }
 }
 
 impl Typed for Node {

@@ -123,7 +123,7 @@ impl Pod {
 
     /// Stopped processes handle no SIGTERM, and are not restarted before the deletion. An existing cluster's are out of
     /// reach, and get the shortest grace period: with none, a StatefulSet could run the pod twice.
-    fn kill(&self, world: &World<'_>) -> Result<()> {
+    pub(crate) fn kill(&self, world: &World<'_>) -> Result<()> {
         let processes = world.testbed.map_or(Ok(Vec::new()), |testbed| self.processes(testbed))?;
         process::signal(&processes, Signal::SIGSTOP);
         let seconds = u8::from(processes.is_empty());

@@ -23,7 +23,10 @@ fn junit_has_a_case_for_each_verdict() {
 </testsuite>
 </testsuites>
 "#;
-    assert_eq!(report(Outcome { recording: recording("..x."), errors: Vec::new() }, "a&b").junit(), expected);
+    assert_eq!(
+        report(Outcome { recording: recording("..x."), errors: Vec::new(), ..Outcome::default() }, "a&b").junit(),
+        expected
+    );
 }
 
 #[test]
@@ -34,7 +37,7 @@ fn text_from_users_and_clusters_stays_text() {
     recording.loads[0].requests[2].error = Some(MARKUP.to_owned());
     let fault = &mut recording.faults[0];
     (fault.title, fault.evidence, fault.targets) = (MARKUP.to_owned(), MARKUP.to_owned(), vec![MARKUP.to_owned()]);
-    let report = report(Outcome { recording, errors: vec![MARKUP.to_owned()] }, MARKUP);
+    let report = report(Outcome { recording, errors: vec![MARKUP.to_owned()], ..Outcome::default() }, MARKUP);
     for page in [html::render(&report), report.junit()] {
         assert!(page.contains("&lt;b a=&quot;1&quot;&gt;&amp;\u{fffd}"), "{page}");
         assert!(!page.contains("<b ") && !page.contains('\u{1b}'), "{page}");

@@ -6,7 +6,9 @@ use std::time::Duration;
 use quorate_api::quantity::Quantity;
 use quorate_lab::partial::PartialFault;
 
+use super::operator::{self, ApiFault, ApiFaultKind};
 use super::target::Target;
+use super::task::{self, Task};
 use crate::yaml::{Checked, Entry, Fields, Node, Typed, percent};
 
 const MAX_PARALLEL: usize = 16;
@@ -52,6 +54,8 @@ const KINDS: [(&str, &[&str]); 29] = [
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
     Fault(Box<Fault>),
+    Task(Box<Task>),
+    ApiFault(Box<ApiFault>, Vec<Step>),
     Wait(Duration),
     Sequence(Vec<Step>),
     Parallel(Vec<Step>),
@@ -115,10 +119,29 @@ impl Action {
 pub(crate) fn faults(steps: &[Step]) -> Vec<&Fault> {
     let below = steps.iter().flat_map(|step| match step {
         Step::Fault(fault) => vec![&**fault],
-        Step::Wait(_) => Vec::new(),
+        Step::Wait(_) | Step::Task(_) => Vec::new(),
+        Step::ApiFault(_, steps) => faults(steps),
         Step::Sequence(steps) | Step::Parallel(steps) | Step::Random { choices: steps, .. } => faults(steps),
     });
     below.collect()
+}
+
+/// Every task in or below `steps`.
+pub(super) fn tasks(steps: &[Step]) -> Vec<&Task> {
+    let below = steps.iter().flat_map(|step| match step {
+        Step::Task(task) => vec![&**task],
+        Step::Wait(_) | Step::Fault(_) => Vec::new(),
+        Step::ApiFault(_, steps) => tasks(steps),
+        Step::Sequence(steps) | Step::Parallel(steps) | Step::Random { choices: steps, .. } => tasks(steps),
+    });
+    below.collect()
+}
+
+pub(super) fn read_setup(node: &Node) -> Checked<Task> {
+    match read(node)? {
+        Step::Task(task) => Ok(*task),
+        _ => node.refuse("`setup` takes only apply, patch, delete, chart, run and expect; move this to `steps`"),
+    }
 }
 
 pub(super) fn read_all(node: &Node) -> Checked<Vec<Step>> {
@@ -131,11 +154,23 @@ pub(super) fn read_all(node: &Node) -> Checked<Vec<Step>> {
 }
 
 fn read(node: &Node) -> Checked<Step> {
-    let options: Vec<&str> = KINDS.iter().flat_map(|(_, options)| options.iter().copied()).collect();
-    let entry = node.kind("fault", &KINDS.map(|(kind, _)| kind), &options)?;
-    let own = KINDS.iter().filter(|(kind, _)| *kind == entry.key).flat_map(|(_, options)| options.iter().copied());
+    let api_faults = ApiFaultKind::ALL.map(|kind| (kind.name(), &["during"][..]));
+    let kinds = [&KINDS[..], &task::KINDS, &api_faults].concat();
+
+    let options: Vec<&str> = kinds.iter().flat_map(|(_, options)| options.iter().copied()).collect();
+    let entry = node.kind("fault", &kinds.iter().map(|(kind, _)| *kind).collect::<Vec<_>>(), &options)?;
+    let own = kinds.iter().filter(|(kind, _)| *kind == entry.key).flat_map(|(_, options)| options.iter().copied());
     let fields = node.fields(&entry.key, &[entry.key.as_str()].into_iter().chain(own).collect::<Vec<_>>())?;
+
+    if let Some(kind) = ApiFaultKind::named(&entry.key) {
+        let fault = Box::new(operator::read_fault(kind, entry)?);
+        return Ok(Step::ApiFault(fault, read_all(fields.need("during", "[apply: database.yaml]")?)?));
+    }
+
     Ok(match entry.key.as_str() {
+        key if task::KINDS.iter().any(|(kind, _)| *kind == key) => {
+            Step::Task(Box::new(task::read(node, entry, fields)?))
+        }
         "wait" => Step::Wait(entry.value.duration()?),
         "sequence" => Step::Sequence(read_all(&entry.value)?),
         "parallel" if entry.value.list()?.len() > MAX_PARALLEL => {

@@ -105,6 +105,7 @@ fn other_mistakes_are_refused_with_their_line() {
             "seed: 1\u{a0}0",
             "3: invalid number \"1\\u{a0}0\"; use a whole number from 0 to 18446744073709551615 (line 3 has a non-breaking",
         ),
+        ("name:\u{a0}a\nseed: 1", "3: a non-breaking space follows the key"),
         ("name: [", "3: invalid YAML"),
     ] {
         assert_refused(&format!("topology: {{}}\nfaults: [wait: 1s]\n{rest}"), OWN, beginning);
@@ -150,6 +151,8 @@ fn an_existing_cluster_gets_only_what_was_permitted() {
     for (text, beginning) in [
         ("faults: [kill: pod/a=b]", "1: name the namespaces"),
         ("faults: [kill: pod/a=b]\ntopology: {}", "2: an existing cluster has its own topology"),
+        ("steps:\n- delete: pods", "2: this needs a cluster of the scenario's own"),
+        ("steps: [wait: 1s]\noperator: {serviceAccount: a}", "2: this needs a cluster of the scenario's own"),
         ("faults: [kill: pod/a=b]\nmanifests: app.yaml", "2: nothing is installed"),
         ("namespaces: shop\nfaults: [{kill: leader, for: 1s}]", "2: the API cannot cause `kill leader for 1s`"),
         ("namespaces: shop\nfaults: [{pause: pod/a=b, for: 1s}]", "2: the API cannot cause"),

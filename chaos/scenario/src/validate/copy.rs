@@ -10,6 +10,9 @@ pub(crate) fn check(scenario: &Scenario) -> Checked<()> {
     if let Some(topology) = scenario.topology.as_ref().filter(|topology| topology.value.is_federation()) {
         return refuse(topology.line, "a snapshot holds one cluster; remove `hub` and `clusters`, or --from-snapshot");
     }
+    if let Some(operator) = &scenario.operator {
+        return refuse(operator.line, "an operator is not tested on a copy; remove `operator`, or --from-snapshot");
+    }
     if let Some(file) = scenario.manifests.first().or(scenario.images.first()) {
         return refuse(file.line, "the snapshot has the application; remove `manifests` and `images`");
     }

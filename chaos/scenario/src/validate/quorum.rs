@@ -36,7 +36,8 @@ impl Group<'_> {
 
     fn outages(&self, step: &Step) -> Checked<Outages> {
         match step {
-            Step::Wait(_) => Ok(Vec::new()),
+            Step::Wait(_) | Step::Task(_) => Ok(Vec::new()),
+            Step::ApiFault(_, steps) => self.one_at_a_time(steps),
             Step::Fault(fault) => {
                 self.tolerated(self.unavailable(fault).into_iter().map(|set| (set, fault.line)).collect())
             }

@@ -14,8 +14,9 @@ use crate::yaml::{Checked, refuse};
 const ADDED_LABELS: [&str; 4] = ["pod-template-hash", "controller-revision-hash", "job-name", "controller-uid"];
 
 pub(crate) fn check(scenario: &Scenario, objects: &[&Value]) -> Checked<()> {
-    // An application with rights of its own, such as an operator, can create any pod.
-    if objects.iter().any(|object| text(object, "/kind").ends_with("RoleBinding")) {
+    // An application with rights of its own, such as an operator, can create any pod. So can a step.
+    let has_actor = scenario.operator.is_some() || scenario.tasks().iter().any(|task| !task.is_expectation());
+    if has_actor || objects.iter().any(|object| text(object, "/kind").ends_with("RoleBinding")) {
         return Ok(());
     }
     let namespaces = scenario.namespace_names();

@@ -1,0 +1,336 @@
+//! `quorate-chaos explore`: tries each API fault at each of an operator's writes, and reports what then ends differently.
+//!
+//! Flow: two clean runs → `trial` lists the candidates → `runner` runs each → `compare` → `search` confirms and shrinks.
+//! Every trial is an ordinary scenario, so a finding's file is exactly what has been run.
+
+mod compare;
+mod runner;
+mod search;
+#[cfg(test)]
+mod tests;
+mod trial;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use parking_lot::Mutex;
+use quorate_env::Clock;
+use quorate_lab::interrupt;
+use quorate_lab::programs::quorate_binary;
+use serde_json::json;
+
+use self::runner::{Run, Runner};
+use self::search::{Finding, Search};
+use self::trial::{Position, Trial};
+use crate::command;
+use crate::input::Input;
+use crate::local::Scratch;
+use crate::report::{self, Report};
+use crate::run::Outcome;
+use crate::spec::Scenario;
+use crate::spec::operator::ApiFaultKind;
+use crate::spec::step::Step;
+use crate::spec::task::Task;
+use crate::validate::{self, Mode};
+use crate::verdict::{Kind, Verdict};
+use crate::world::{on_each, say};
+use crate::yaml::{self, Checked, Typed, refuse};
+
+/// The share of the budget after which no trial begins. The rest is for confirming and shrinking.
+const SEARCH_SHARE: f64 = 0.7;
+const MAX_DEFAULT_JOBS: usize = 8;
+const MAX_SET_UP_ERRORS: usize = 3;
+const TRIALS_PER_PROGRESS_LINE: usize = 20;
+const MAX_FILE_STEM: usize = 120;
+
+#[derive(Debug, Args)]
+pub struct ExploreFlags {
+    /// A scenario with an `operator` and `steps`, and without faults.
+    file: PathBuf,
+    /// How long to explore. The likeliest faults are tried first.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    budget: Duration,
+    /// How many trials run at once [default: two for each CPU, at most 8; one with a topology or `webhookPort`].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    jobs: Option<u8>,
+    /// Try only these API faults, as in `killOperator,loseReply` [default: all].
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_fault)]
+    faults: Vec<ApiFaultKind>,
+    /// Do not compare this resource or field, as in `pods` or `certificates:status.revision`; may be repeated.
+    #[arg(long, value_name = "RESOURCE[:FIELD]")]
+    ignore: Vec<String>,
+    /// How long an idle operator may still take to repair a difference.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    converge_within: Duration,
+    /// Where to write the scenario that reproduces each finding.
+    #[arg(long, value_name = "DIR", default_value = "findings")]
+    out: PathBuf,
+    /// Write a report: FILE.html, FILE.xml (JUnit) or FILE.json; may be repeated.
+    #[arg(long, value_name = "FILE")]
+    report: Vec<PathBuf>,
+    /// The `quorate` to run [default: $QUORATE_BIN, else the one beside this program].
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let nanoseconds = quorate_api::duration::nanoseconds(text).ok().filter(|it| *it > 0);
+    nanoseconds.map(|it| Duration::from_nanos(it.unsigned_abs())).ok_or_else(|| "examples: 30s, 5m, 1h30m".to_owned())
+}
+
+fn parse_fault(name: &str) -> Result<ApiFaultKind, String> {
+    ApiFaultKind::named(name.trim())
+        .ok_or_else(|| format!("use some of: {}", ApiFaultKind::ALL.map(ApiFaultKind::name).join(", ")))
+}
+
+impl ExploreFlags {
+    /// Returns how many verdicts failed.
+    pub fn run(&self) -> Result<usize> {
+        let started = Clock::real().wall();
+        let begun = Clock::real().now();
+        let refused = |error: &anyhow::Error| command::report_refusal(&self.file, &self.report, error);
+
+        let input = Input::read(&self.file).inspect_err(refused)?;
+        let mut outcome = self.explore(&input).inspect_err(refused)?;
+        outcome.recording.duration = (Clock::real().now() - begun).as_secs_f64();
+
+        command::publish(&Report::new(&input.scenario, outcome, command::repeat_command(None), started), &self.report)
+    }
+
+    fn explore(&self, input: &Input) -> Result<Outcome> {
+        let scenario = &input.scenario;
+        let tasks = explorable(scenario, &input.text).map_err(|problem| input.locate(problem))?;
+        input.application()?;
+        self.check_outputs()?;
+        let binary = command::program(&self.binary.clone().map_or_else(quorate_binary, Ok)?)?;
+
+        interrupt::watch()?;
+        let scratch = Scratch::create(false)?;
+        let begun = Clock::real().now();
+        let runner = Runner {
+            tasks: &tasks,
+            head: head(input, &input.absolute_folder()?)?,
+            binary: &binary,
+            scratch: &scratch.path,
+            deadline: begun + self.budget,
+            runs: AtomicUsize::new(0),
+        };
+
+        say("running the steps twice without faults");
+        let jobs = self.jobs.map_or_else(|| default_jobs(scenario), usize::from);
+        let clean = clean_runs(input, &runner, jobs)?;
+        let trials = self.trials(&tasks, &clean[0], Clock::real().now() - begun)?;
+
+        let search = Search {
+            runner: &runner,
+            clean: [&clean[0], &clean[1]],
+            ignored: &self.ignore,
+            converge_within: self.converge_within,
+            progress: Mutex::default(),
+        };
+        let last_start = begun + self.budget.mul_f64(SEARCH_SHARE);
+        in_parallel(jobs, &trials, |index, trial| {
+            let is_broken = search.progress.lock().errors.len() >= MAX_SET_UP_ERRORS;
+            if is_broken || Clock::real().now() > last_start || !runner.has_time() {
+                return;
+            }
+            if (index + 1) % TRIALS_PER_PROGRESS_LINE == 0 {
+                say(format_args!("trial {} of {}", index + 1, trials.len()));
+            }
+            search.examine(trial);
+        })?;
+
+        self.conclude(input, &search, jobs, trials.len())
+    }
+
+    fn check_outputs(&self) -> Result<()> {
+        self.report.iter().try_for_each(|path| report::check_path(path))?;
+
+        let existing = self.out.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+        let is_writable = existing.is_dir() && nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK).is_ok();
+        ensure!(is_writable, "cannot write to {}; name another directory with --out", self.out.display());
+        Ok(())
+    }
+
+    /// A step may need the events that a stall withholds, so a stall lasts no longer than the clean runs took.
+    fn trials(&self, tasks: &[&Task], clean: &Run, clean_time: Duration) -> Result<Vec<Trial>> {
+        let resources: BTreeSet<&str> =
+            clean.checkpoints.iter().flat_map(|(_, it)| it.state.objects.keys()).map(String::as_str).collect();
+        for rule in self.ignore.chunks(1) {
+            if resources.iter().all(|resource| compare::ignored_fields(rule, resource).is_empty()) {
+                say(format_args!("warning: --ignore {} names no resource of the clean runs: {resources:?}", rule[0]));
+            }
+        }
+
+        let writes: Vec<_> = clean.checkpoints.iter().map(|(_, checkpoint)| checkpoint.writes.clone()).collect();
+        let count: usize = writes.iter().map(Vec::len).sum();
+        ensure!(
+            count > 0,
+            "the operator wrote nothing during the steps; check them and its rights, or raise `quietPeriod`"
+        );
+
+        let mut trials = trial::candidates(tasks, &writes, Duration::from_secs(clean_time.as_secs() + 1));
+        trials
+            .retain(|trial| self.faults.is_empty() || trial.fault.iter().any(|(it, _)| self.faults.contains(&it.kind)));
+        say(format_args!("writes of the operator: {count}; trials: {}", trials.len()));
+        Ok(trials)
+    }
+
+    fn conclude(&self, input: &Input, search: &Search<'_>, jobs: usize, planned: usize) -> Result<Outcome> {
+        let progress = std::mem::take(&mut *search.progress.lock());
+        let mut outcome = Outcome { errors: progress.errors, ..Outcome::default() };
+
+        let mut findings = Vec::new();
+        let mut notes = vec![format!(
+            "{} of {planned} trials ran, and the fault took effect in {}",
+            progress.tried, progress.effective
+        )];
+        notes.extend((progress.tried < planned).then(|| "raise --budget for the rest".to_owned()));
+        for (title, suspicion) in &progress.suspicions {
+            let suspicion = suspicion.lock();
+            match (&suspicion.finding, &suspicion.error) {
+                (Some(finding), _) => findings.push(finding.clone()),
+                (None, Some(error)) => outcome.errors.push(format!("seen, but not checked: {title}: {error}")),
+                (None, None) => notes.push(format!("seen, but repaired in time or not reproduced: {title}")),
+            }
+        }
+        outcome.verdicts.push(verdict("faults are explored", progress.effective > 0, notes.join("; ")));
+
+        if !findings.is_empty() {
+            say(format_args!("shrinking findings: {}", findings.len()));
+        }
+        let mut stems = BTreeSet::new();
+        for finding in in_parallel(jobs, &findings, |_, finding| search.shrink(finding))? {
+            let file = self.out.join(format!("{}.yaml", file_stem(&finding.title, &mut stems)));
+            if let Err(error) = self.write(input, search.runner.tasks, &finding, &file) {
+                outcome.errors.push(format!("cannot write {}: {error:#}", file.display()));
+            }
+
+            let fault = finding.trial.fault.as_ref().map(|(fault, _)| fault.kind.name()).unwrap_or_default();
+            let note = if finding.is_minimal { "" } else { " (not fully shrunk)" };
+            let detail = format!("after {fault}, {}; see {}{note}", finding.detail, file.display());
+            outcome.verdicts.push(verdict(&finding.title, false, detail));
+        }
+
+        outcome.errors.extend(interrupt::check().err().map(|error| error.to_string()));
+        Ok(outcome)
+    }
+
+    fn write(&self, input: &Input, tasks: &[&Task], finding: &Finding, file: &Path) -> Result<()> {
+        std::fs::create_dir_all(&self.out)?;
+        let mut lines = vec![format!("description: {}", json!(finding.title))];
+        lines.extend(head(input, &relative(&self.out.canonicalize()?, &input.absolute_folder()?))?);
+
+        Ok(std::fs::write(file, finding.trial.render(&lines, tasks).0)?)
+    }
+}
+
+fn verdict(title: &str, passed: bool, detail: String) -> Verdict {
+    Verdict { kind: Kind::Expectation, title: title.to_owned(), line: None, passed, detail, at: None }
+}
+
+/// The scenario's steps, if it holds nothing that an exploration would have to ignore.
+fn explorable<'a>(scenario: &'a Scenario, text: &str) -> Checked<Vec<&'a Task>> {
+    if scenario.operator.is_none() {
+        return refuse(1, "explore needs an operator, as in `operator: {command: [./manager]}`");
+    }
+    validate::check(scenario, Mode::Own { has_upgrade_binary: false })?;
+
+    let mut tasks = Vec::new();
+    for entry in yaml::parse(text)?.entries()? {
+        match entry.key.as_str() {
+            "load" | "expect" | "continueOnFailure" => {
+                return refuse(entry.line, format!("explore checks objects and steps only; remove `{}`", entry.key));
+            }
+            "steps" | "faults" => {
+                for (node, step) in entry.value.list()?.iter().zip(&scenario.faults) {
+                    let Step::Task(task) = step else {
+                        return node
+                            .refuse("explore adds the faults itself; use apply, patch, delete, chart, run or expect");
+                    };
+                    tasks.push(&**task);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    Ok(tasks)
+}
+
+/// The lines that every trial takes from the user's scenario.
+fn head(input: &Input, directory: &Path) -> Result<Vec<String>> {
+    let root = yaml::parse(&input.text).map_err(|problem| input.locate(problem))?;
+    let entries = root.entries().map_err(|problem| input.locate(problem))?;
+    let kept =
+        entries.iter().filter(|it| !["name", "description", "directory", "steps", "faults"].contains(&it.key.as_str()));
+
+    let mut lines =
+        vec![format!("directory: {}", json!(directory.to_str().context("the scenario's path is not UTF-8")?))];
+    lines.extend(kept.map(|entry| format!("{}: {}", entry.key, yaml::flow(&entry.value))));
+    Ok(lines)
+}
+
+fn default_jobs(scenario: &Scenario) -> usize {
+    if scenario.topology.is_some() || scenario.operator.as_ref().is_some_and(|it| it.webhook_port.is_some()) {
+        return 1;
+    }
+
+    // A trial spends most of its time waiting for the operator to be quiet.
+    std::thread::available_parallelism().map_or(1, |cpus| (cpus.get() * 2).min(MAX_DEFAULT_JOBS))
+}
+
+/// Two runs, each with a checkpoint for every step.
+fn clean_runs(input: &Input, runner: &Runner<'_>, jobs: usize) -> Result<Vec<Run>> {
+    let runs = in_parallel(jobs, &[(); 2], |_, ()| {
+        let run = runner.run(&Trial::clean(runner.tasks)).context("a run without faults has failed")?;
+        if let Some((Position::Step(step), error)) = run.failure() {
+            bail!("{}: the step fails without any fault: {error}", input.place(runner.tasks[step].line));
+        }
+
+        ensure!(run.checkpoints.len() == runner.tasks.len(), "a run without faults has ended early");
+        Ok(run)
+    })?;
+
+    if jobs > 1 && runs[0].is_ok() != runs[1].is_ok() {
+        say("one of two simultaneous runs has failed; if the operator listens on a fixed port, pass --jobs 1");
+    }
+    runs.into_iter().collect()
+}
+
+/// Begins the items in order, `jobs` at a time, and returns their results in that order.
+fn in_parallel<I: Sync, T: Send>(jobs: usize, items: &[I], work: impl Fn(usize, &I) -> T + Sync) -> Result<Vec<T>> {
+    let next = AtomicUsize::new(0);
+    let by_worker = on_each(&vec![(); jobs], |()| {
+        let indexes = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        Ok(indexes.map_while(|index| Some((index, work(index, items.get(index)?)))).collect::<Vec<_>>())
+    })?;
+
+    let mut results: Vec<_> = by_worker.into_iter().flatten().collect();
+    results.sort_by_key(|(index, _)| *index);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
+}
+
+/// A name that is not yet `taken`.
+fn file_stem(title: &str, taken: &mut BTreeSet<String>) -> String {
+    let words = title.trim_end_matches(" in default").split(|letter: char| !letter.is_ascii_alphanumeric());
+    let mut stem = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+    stem.truncate(MAX_FILE_STEM);
+
+    while !taken.insert(stem.clone()) {
+        stem = format!("{stem}-{}", taken.len());
+    }
+    stem
+}
+
+/// The path of `to` as seen from `from`, so that a finding can be checked in beside its scenario.
+fn relative(from: &Path, to: &Path) -> PathBuf {
+    let shared = from.iter().zip(to).take_while(|(one, other)| one == other).count();
+    let path: PathBuf = from.iter().skip(shared).map(|_| "..".as_ref()).chain(to.iter().skip(shared)).collect();
+
+    if path.as_os_str().is_empty() { ".".into() } else { path }
+}
