@@ -23,6 +23,8 @@ spec:
         x-kubernetes-validations:
         - rule: "self.spec.nameServers.all(n, n != self.metadata.name && !n.endsWith('.' + self.metadata.name))"
           message: name servers must have names outside the zone; give them address records in the parent zone
+        - rule: "!has(self.spec.acmeDomain) || !('.' + self.spec.acmeDomain).endsWith('.' + self.metadata.name)"
+          message: acmeDomain must be outside the zone, at a DNS provider that your ACME client can write to
         properties:
           apiVersion: {type: string}
           kind: {type: string}
@@ -60,6 +62,13 @@ spec:
                 type: object
                 maxProperties: 64
                 additionalProperties: {type: array, maxItems: 1024, items: {type: string, format: cidr, maxLength: 43}}
+              acmeDomain:
+                description: >-
+                  Makes _acme-challenge.NAME.ZONE an alias of _acme-challenge.NAME.DOMAIN, so that any cluster can answer
+                  a DNS-01 challenge there. Needs feature level 9.
+                type: string
+                maxLength: 200
+                pattern: '^[a-z0-9][-a-z0-9]{0,62}(\.[a-z0-9][-a-z0-9]{0,62})*$'
               resolver:
                 description: The resolver through which the hub checks the delegation. By default, its machine's first.
                 type: string

@@ -54,6 +54,8 @@ pub(crate) use self::definitions::ZONE_DEFINITION;
 pub(crate) use self::exporter::spawn;
 pub use self::global::server::serve_names;
 pub(crate) use self::importer::run_import;
+#[doc(hidden)]
+pub use self::settings::BACKENDS_ANNOTATION;
 pub use self::settings::{
     HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SPILL_OVER_ANNOTATION,
     WEIGHTS_ANNOTATION, validate_annotation,
@@ -77,10 +79,21 @@ const SLICE_MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "quorate-federation-services";
 /// The characters of a service's name that fit into a derived name, which is at most 63 long.
 const MAX_STEM: usize = 47;
+const MAX_NAME: usize = 63;
 
-/// The Service that holds the cluster-set IP. The node's DNS server computes the same name.
-fn import_name(service: &str) -> String {
+/// The Service that holds the cluster-set IP. The node's DNS server computes the same name, and users' routes have it.
+pub(crate) fn import_name(service: &str) -> String {
     derived_name(service, "import")
+}
+
+/// The Service that leads to one cluster's part of an import.
+#[doc(hidden)]
+pub fn backend_name(service: &str, cluster: &str) -> String {
+    let readable = format!("{}-{cluster}", import_name(service));
+    if readable.len() <= MAX_NAME {
+        return readable;
+    }
+    format!("{service:.MAX_STEM$}-import-{:08x}", digest(&format!("{service}/{cluster}")))
 }
 
 /// The Service that holds the node ports of an export.

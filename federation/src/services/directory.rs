@@ -68,6 +68,7 @@ pub(super) struct ZoneSpec {
     pub hosts: BTreeMap<String, String>,
     pub regions: BTreeMap<String, Vec<String>>,
     pub resolver: String,
+    pub acme_domain: String,
 }
 
 #[derive(Debug, Default)]

@@ -305,6 +305,9 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
     } else if let Some(unknown) = weights.clusters().find(|cluster| !observed.sites.contains_key(*cluster)) {
         let message = format!("The weights name {unknown}, which is not a member. The others apply; correct the name.");
         not_ready("UnknownCluster", &message)
+    } else if let Some(unknown) = offer.properties.backends.iter().find(|it| !observed.sites.contains_key(*it)) {
+        let message = format!("The backend {unknown} is not a member, so it leads to the others. Correct the name.");
+        not_ready("UnknownCluster", &message)
     } else if let Some((partner, _)) = encrypted.first().filter(|_| family == Family::IPv6) {
         let message = format!(
             "Traffic with {partner} must be encrypted, and tunnels between clusters carry IPv4 only, so it cannot \

@@ -7,11 +7,12 @@
 //!
 //! Invariants:
 //! - a host belongs to one namespace by its name or by the zone's `spec.hosts`, never by who asked first;
-//! - the name server never sends a query, and refuses every name outside its zones.
+//! - the name server refuses every name outside its zones, and looks up only load balancers (`balancers`).
 
 use crate::client::Resource;
 
 mod answer;
+mod balancers;
 mod choice;
 pub(super) mod claims;
 pub(super) mod delegation;

@@ -1,5 +1,7 @@
 //! What an importing cluster derives from a ClusterSetService: a ServiceImport, a Service and EndpointSlices. Pure.
 
+mod backends;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -73,6 +75,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
         changes.remove(&SERVICES, derived);
         changes.slices(&derived_name, observed.slices, Vec::new());
         changes.slices(&observed.key.1, observed.slices, Vec::new());
+        backends::remove_except(observed, &BTreeSet::new(), &mut changes);
         changes.remove(&IMPORTS, observed.import);
         return changes;
     };
@@ -105,6 +108,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
     }
     changes.ensure(&SERVICES, derived, json!({ "metadata": metadata, "spec": spec }));
     changes.ensure(&IMPORTS, observed.import, service_import(&merged, ip, owner));
+    backends::ensure(observed, &sources, &routed, owner, &mut changes);
 
     if let Some(import) = observed.import {
         let ready = match (observed.refusal, derived) {
@@ -219,17 +223,18 @@ impl<'a> Source<'a> {
     }
 
     /// Which endpoints of a group get traffic.
-    fn rotation(&self, group: usize, reach: Reach) -> Vec<bool> {
+    fn rotation(&self, group: usize, reach: Reach<'_>) -> Vec<bool> {
         let endpoints = self.groups[group].endpoints.iter().zip(&self.up[group]);
         let usable = endpoints.map(|(endpoint, up)| match reach {
             _ if self.is_drained => false,
+            Reach::Only(cluster) => *up && self.export.cluster == cluster,
             Reach::UpTo(tier) => *up && self.tier <= tier,
             Reach::Weighted => *up && self.weight > 0,
             Reach::IgnoreProbes => endpoint.state == State::Ready,
         });
         // kube-proxy weighs endpoints equally, so a cluster gets no more nodes than it has ready pods.
         let mut left = match (self.export.route, reach) {
-            (Route::NodePorts, Reach::UpTo(_) | Reach::Weighted) => self.export.ready,
+            (Route::NodePorts, Reach::Only(_) | Reach::UpTo(_) | Reach::Weighted) => self.export.ready,
             _ => usize::MAX,
         };
         let limit = |usable: bool| {
@@ -241,7 +246,7 @@ impl<'a> Source<'a> {
     }
 
     /// The cluster's weight, or else its ready pods, divided among its endpoints in rotation. `None` for the default.
-    fn endpoint_weight(&self, port: &Port, reach: Reach) -> Option<String> {
+    fn endpoint_weight(&self, port: &Port, reach: Reach<'_>) -> Option<String> {
         let total = match (reach, self.export.route) {
             (Reach::Weighted | Reach::IgnoreProbes, _) if self.weight > 0 => self.weight,
             (_, Route::NodePorts) => u32::try_from(self.export.ready).ok()?,
@@ -262,7 +267,9 @@ fn is_in_rotation(address: &String, cluster: &str, service: &str, slices: &[Slic
 
 /// Where the traffic of one port goes.
 #[derive(Clone, Copy)]
-enum Reach {
+enum Reach<'a> {
+    /// To this cluster.
+    Only(&'a str),
     UpTo(Tier),
     /// To the clusters with a positive weight, however far they are.
     Weighted,
@@ -270,7 +277,7 @@ enum Reach {
     IgnoreProbes,
 }
 
-fn reach(sources: &[Source<'_>], port: &Port, merged: &Properties) -> Reach {
+fn reach(sources: &[Source<'_>], port: &Port, merged: &Properties) -> Reach<'static> {
     let usable = sources.iter().filter(|source| !source.is_drained);
     let capacities: Vec<Capacity> = usable.map(|source| source.capacity(port)).collect();
     if capacities.iter().all(|capacity| capacity.ready == 0) {
@@ -286,15 +293,20 @@ fn reach(sources: &[Source<'_>], port: &Port, merged: &Properties) -> Reach {
 
 /// Tiers are chosen for each port, because a near cluster may not serve all of them.
 fn slices(sources: &[Source<'_>], merged: &Properties, owner: &Value) -> Vec<Value> {
-    let reaches: Vec<Reach> = merged.ports.iter().map(|port| reach(sources, port, merged)).collect();
+    let reaches: Vec<_> = merged.ports.iter().map(|port| reach(sources, port, merged)).collect();
+    slices_for(sources, merged, &reaches, owner)
+}
+
+/// `reaches` has an entry for each port.
+fn slices_for(sources: &[Source<'_>], merged: &Properties, reaches: &[Reach<'_>], owner: &Value) -> Vec<Value> {
     let mut slices = Vec::new();
     for source in sources {
         let (cluster, first) = (&source.export.cluster, slices.len());
         let weights: Vec<Option<String>> =
-            merged.ports.iter().zip(&reaches).map(|(port, reach)| source.endpoint_weight(port, *reach)).collect();
+            merged.ports.iter().zip(reaches).map(|(port, reach)| source.endpoint_weight(port, *reach)).collect();
         for (at, group) in source.groups.iter().enumerate() {
             let mut by_rotation: BTreeMap<(Vec<bool>, Option<&String>), Vec<Port>> = BTreeMap::new();
-            for ((port, reach), weight) in merged.ports.iter().zip(&reaches).zip(&weights) {
+            for ((port, reach), weight) in merged.ports.iter().zip(reaches).zip(&weights) {
                 if let Some(backend) = source.backend_port(group, port) {
                     by_rotation.entry((source.rotation(at, *reach), weight.as_ref())).or_default().push(backend);
                 }

@@ -1,4 +1,4 @@
-//! Conflict resolution among the exports of one name: the oldest export wins, and ports are united. Pure.
+//! Conflict resolution among the exports of one name: the oldest export wins, and ports and backends are united. Pure.
 
 use super::model::{Export, Port, Properties};
 use super::weights::Weights;
@@ -10,6 +10,9 @@ pub(super) fn merge(exports: &[Export]) -> Option<Properties> {
         if !merged.ports.iter().any(|taken| collide(taken, port)) {
             merged.ports.push(port.clone());
         }
+    }
+    if !merged.headless {
+        merged.backends.extend(exports.iter().flat_map(|export| export.properties.backends.iter().cloned()));
     }
     Some(merged)
 }

@@ -1,7 +1,7 @@
 //! The spec of a ClusterSetService: what the hub sends a member about one exported name.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
@@ -114,6 +114,9 @@ pub(super) struct Properties {
     /// As in the annotation; empty for nearest first.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub weights: String,
+    /// The clusters that get a Service of their own.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub backends: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -157,10 +160,32 @@ pub(super) struct Entry {
     pub weights: String,
     /// Of the Service's load balancer.
     pub addresses: Vec<Ipv4Addr>,
+    /// A name server of release 0.2.0 could not decode these among `addresses`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ipv6_addresses: Vec<Ipv6Addr>,
+    /// Of a load balancer that reports no address. Each name server looks them up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hostnames: Vec<String>,
     pub ports: Vec<Port>,
     pub unprobed: bool,
     /// A load balancer may accept connections without any pod behind it.
     pub has_ready_pods: bool,
+}
+
+impl Entry {
+    pub(super) fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let ipv4 = self.addresses.iter().copied().map(IpAddr::V4);
+        ipv4.chain(self.ipv6_addresses.iter().copied().map(IpAddr::V6))
+    }
+
+    pub(super) fn add_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
+        for address in addresses {
+            match address {
+                IpAddr::V4(address) => self.addresses.push(address),
+                IpAddr::V6(address) => self.ipv6_addresses.push(address),
+            }
+        }
+    }
 }
 
 /// Endpoints that listen on the same ports. The ports are named as in the exported Service.

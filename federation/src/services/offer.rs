@@ -1,7 +1,7 @@
 //! What the hub reads from one member: its nodes, and what each ServiceExport offers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use super::changes::{Condition, named};
 use super::model::{Entry, Family, Group, Port, Properties, State, count, groups_of, ipv4};
 use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, ServiceStatus, Slice};
+use super::settings::parse_backends;
 use super::tunnel_record::{End, Published};
 use super::{
-    HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SPILL_OVER_ANNOTATION,
-    WEIGHTS_ANNOTATION, gateway_name, validate_annotation,
+    BACKENDS_ANNOTATION, HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION,
+    SPILL_OVER_ANNOTATION, WEIGHTS_ANNOTATION, gateway_name, validate_annotation,
 };
 use crate::client::Error;
 use crate::object::{self, Meta};
@@ -25,8 +26,9 @@ use crate::placement::FALLBACK_ANNOTATION;
 const ADDRESS_ANNOTATION: &str = "federation.quorate.io/address";
 /// Bytes of exported labels, and of exported annotations. Every importing cluster stores those of every export.
 const MAX_EXPORTED_BYTES: usize = 8192;
-/// Addresses of one load balancer that a global name resolves to.
+/// Addresses of one load balancer that a global name resolves to, in each family.
 const MAX_ENTRY_ADDRESSES: usize = 8;
+const MAX_ENTRY_HOSTNAMES: usize = 4;
 /// An error quotes the value, which can be longer than a condition's message may be.
 const MAX_ERROR_CHARS: usize = 400;
 
@@ -83,6 +85,7 @@ pub(super) fn offer(
         annotations: exported(settings.exported_annotations, "exportedAnnotations", &mut invalid),
         spill_over_below: setting(SPILL_OVER_ANNOTATION).to_owned(),
         weights: setting(WEIGHTS_ANNOTATION).to_owned(),
+        backends: parse_backends(setting(BACKENDS_ANNOTATION)).unwrap_or_default(),
     };
     let (pods, unprobed) = (groups_of(&meta.name, family, &Slice::all(slices)?), setting(PROBE_ANNOTATION) == "false");
     let entry = match setting(HOST_ANNOTATION) {
@@ -92,10 +95,10 @@ pub(super) fn offer(
             created: meta.creation_timestamp.clone(),
             routing: setting(ROUTING_ANNOTATION).parse().unwrap_or_default(),
             weights: properties.weights.clone(),
-            addresses: load_balancer(service)?,
             ports: properties.ports.clone(),
             unprobed,
             has_ready_pods: count(&pods, State::Ready) > 0,
+            ..load_balancer(service)?
         }),
     };
     let gateway: ServiceSpec = object::spec(named(services, &gateway_name(&meta.name)).unwrap_or(&Value::Null))?;
@@ -118,7 +121,7 @@ fn valid_annotations<'a>(meta: &'a Meta, is_headless: bool, invalid: &mut Vec<St
     let mut valid = BTreeMap::new();
     for (key, value) in &meta.annotations {
         let checked = match key.as_str() {
-            WEIGHTS_ANNOTATION if is_headless => {
+            WEIGHTS_ANNOTATION | BACKENDS_ANNOTATION if is_headless => {
                 Err("clients of a headless service choose their pod; remove it".into())
             }
             ROUTING_ANNOTATION if !meta.annotations.contains_key(HOST_ANNOTATION) => {
@@ -135,14 +138,21 @@ fn valid_annotations<'a>(meta: &'a Meta, is_headless: bool, invalid: &mut Vec<St
 }
 
 /// Only the status counts: `spec.externalIPs` would let a tenant point the name, and its probes, at any address.
-fn load_balancer(service: &Value) -> Result<Vec<Ipv4Addr>, Error> {
+fn load_balancer(service: &Value) -> Result<Entry, Error> {
     let ingress = object::status::<ServiceStatus>(service)?.load_balancer.ingress;
-    Ok(ingress
-        .iter()
-        .filter_map(|it| it.ip.parse().ok())
-        .filter(|it| is_usable(IpAddr::V4(*it)))
-        .take(MAX_ENTRY_ADDRESSES)
-        .collect())
+    let named = ingress.iter().filter(|it| it.ip.is_empty() && !it.hostname.is_empty());
+    let hostnames = named.map(|it| it.hostname.clone()).take(MAX_ENTRY_HOSTNAMES).collect();
+
+    let mut entry = Entry { hostnames, ..Entry::default() };
+    entry.add_addresses(usable_addresses(ingress.iter().filter_map(|it| it.ip.parse().ok())));
+    Ok(entry)
+}
+
+/// The addresses of one load balancer that a global name may resolve to.
+pub(super) fn usable_addresses(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
+    let usable: Vec<_> = addresses.filter(|address| is_usable(*address)).collect();
+    let of = |family| usable.iter().copied().filter(move |it| Family::of(*it) == family).take(MAX_ENTRY_ADDRESSES);
+    of(Family::IPv4).chain(of(Family::IPv6)).collect()
 }
 
 fn is_usable(address: IpAddr) -> bool {

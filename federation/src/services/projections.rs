@@ -42,6 +42,7 @@ pub(super) struct LoadBalancer {
 #[serde(default)]
 pub(super) struct Ingress {
     pub ip: String,
+    pub hostname: String,
 }
 
 #[derive(Default, Deserialize)]

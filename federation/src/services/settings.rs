@@ -1,5 +1,6 @@
 //! The annotations of a ServiceExport that steer its traffic, and which values they take. Pure.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use quorate_api::validate::dns1123_label;
@@ -20,7 +21,12 @@ pub const PRESERVE_SOURCE_ANNOTATION: &str = "federation.quorate.io/preserve-sou
 pub const HOST_ANNOTATION: &str = "federation.quorate.io/host";
 /// Which clusters' addresses the host resolves to: `weighted`, `region` or `failover=CLUSTER,CLUSTER`.
 pub const ROUTING_ANNOTATION: &str = "federation.quorate.io/host-routing";
+/// The clusters that get a Service of their own in each importer, such as `eu,us`, for an HTTP gateway to weigh.
+#[doc(hidden)]
+pub const BACKENDS_ANNOTATION: &str = "federation.quorate.io/backends";
 
+/// An HTTPRoute's rule has no more.
+const MAX_BACKENDS: usize = 16;
 const MAX_HOST_BYTES: usize = 253;
 const MAX_FAILOVER_CLUSTERS: usize = 16;
 
@@ -29,6 +35,7 @@ pub fn validate_annotation(key: &str, value: &str) -> Result<(), String> {
     match key {
         SPILL_OVER_ANNOTATION => value.parse::<SpillOver>().map(drop),
         WEIGHTS_ANNOTATION => value.parse::<Weights>().map(drop),
+        BACKENDS_ANNOTATION => parse_backends(value).map(drop),
         ROUTING_ANNOTATION => value.parse::<Routing>().map(drop),
         PROBE_ANNOTATION | PRESERVE_SOURCE_ANNOTATION if !matches!(value, "" | "true" | "false") => {
             Err(format!("give \"true\" or \"false\", not {value:?}"))
@@ -38,6 +45,14 @@ pub fn validate_annotation(key: &str, value: &str) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+pub(super) fn parse_backends(text: &str) -> Result<BTreeSet<String>, String> {
+    let clusters: BTreeSet<String> = text.split(',').map(|cluster| cluster.trim().to_owned()).collect();
+    if clusters.len() > MAX_BACKENDS || clusters.iter().any(|cluster| !dns1123_label(cluster).is_empty()) {
+        return Err(format!("invalid backends {text:?}: give up to {MAX_BACKENDS} clusters, such as eu,us"));
+    }
+    Ok(clusters)
 }
 
 /// How a global name chooses among the clusters that pass their probes.

@@ -591,3 +591,36 @@ fn two_failed_probes_take_an_endpoint_out_and_three_good_ones_bring_it_back() {
     });
     assert_eq!(seen, [true, true, true, true, false, false, false, false, false, false, true]);
 }
+
+#[test]
+fn a_backend_leads_to_its_cluster_while_that_serves_and_else_where_the_import_does() {
+    let backend = |world: &World, down: &[&str]| {
+        let mut objects = world.imported("paris", down);
+        objects.retain(|object| name(object).starts_with("web-import-4b5e57f6-ohio"));
+        assert_eq!(objects.pop().unwrap()["kind"], "Service");
+        objects
+            .iter()
+            .flat_map(|slice| items(slice, "/endpoints"))
+            .map(|it| it["addresses"][0].clone())
+            .collect::<Vec<_>>()
+    };
+    let mut world = World::new();
+    world.annotate(super::BACKENDS_ANNOTATION, "paris, ohio");
+    assert_eq!(backend(&world, &[]), ["192.0.2.3"]);
+    assert_eq!(backend(&world, &["192.0.2.3"]), ["10.1.0.1", "10.1.0.2"]);
+
+    world.annotate(super::WEIGHTS_ANNOTATION, "ohio=0,rome=1");
+    assert_eq!(backend(&world, &[]), ["192.0.2.2"]);
+
+    world.annotate(super::WEIGHTS_ANNOTATION, "rome=1");
+    world.0.remove("ohio");
+    assert_eq!(backend(&world, &[]), ["192.0.2.2"]);
+    assert_eq!(world.reasons("paris"), ["Valid", "UnknownCluster", "NoConflicts"]);
+}
+
+#[test]
+fn the_backends_of_a_long_name_are_distinct_labels() {
+    let service = "a".repeat(63);
+    let names = [super::backend_name(&service, "eu"), super::backend_name(&service, "us"), import_name(&service)];
+    assert_eq!(std::collections::BTreeSet::from(names).iter().map(String::len).collect::<Vec<_>>(), [63; 3]);
+}

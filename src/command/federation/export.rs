@@ -6,8 +6,8 @@ use quorate_api::validate::dns1123_label;
 use quorate_env::Env;
 use quorate_federation::client::{Client, api_client, text};
 use quorate_federation::services::{
-    EXPORTS, HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SERVICES,
-    SPILL_OVER_ANNOTATION, WEIGHTS_ANNOTATION, validate_annotation,
+    BACKENDS_ANNOTATION, EXPORTS, HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION,
+    SERVICES, SPILL_OVER_ANNOTATION, WEIGHTS_ANNOTATION, backend_name, validate_annotation,
 };
 use serde_json::{Map, Value, json};
 
@@ -28,6 +28,9 @@ pub(crate) struct Export {
     /// Divide connections among clusters however far they are, such as eu=90,us=10; 0 drains. Kept until `--weights=`.
     #[arg(long, value_name = "CLUSTER=WEIGHT,...", value_parser = |text: &str| setting(WEIGHTS_ANNOTATION, text))]
     weights: Option<String>,
+    /// Give each of these clusters a Service of its own in every importer, for an HTTPRoute to weigh. Kept until `--backends=`.
+    #[arg(long, value_name = "CLUSTER,...", value_parser = |text: &str| setting(BACKENDS_ANNOTATION, text))]
+    backends: Option<String>,
     /// Let pods see the calling cluster's addresses, so that a NetworkPolicy can name that cluster. Kept until `=false`.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     preserve_source: Option<bool>,
@@ -38,7 +41,7 @@ pub(crate) struct Export {
     #[arg(long, value_name = "POLICY", value_parser = |text: &str| setting(ROUTING_ANNOTATION, text))]
     routing: Option<String>,
     /// Stop exporting the Service.
-    #[arg(long, conflicts_with_all = ["spill_over_below", "no_probes", "weights", "preserve_source", "host", "routing"])]
+    #[arg(long, conflicts_with_all = ["spill_over_below", "no_probes", "weights", "backends", "preserve_source", "host", "routing"])]
     undo: bool,
     #[command(flatten)]
     client: commands::Client,
@@ -72,6 +75,7 @@ fn keep_or_set(flags: &Export, existing: &Value, annotations: &mut Value) -> Map
     let routing = flags.routing.as_deref().or(flags.host.as_deref().filter(|host| host.is_empty()));
     for (key, given) in [
         (WEIGHTS_ANNOTATION, flags.weights.as_deref()),
+        (BACKENDS_ANNOTATION, flags.backends.as_deref()),
         (PRESERVE_SOURCE_ANNOTATION, preserve_source),
         (HOST_ANNOTATION, flags.host.as_deref()),
         (ROUTING_ANNOTATION, routing),
@@ -98,11 +102,17 @@ pub(crate) fn run(flags: &Export) -> anyhow::Result<()> {
             (export(&rest, flags).await?, format!("exported as {name}.{namespace}.svc.clusterset.local"))
         };
         command::print(&match flags.client.output {
-            Output::Text => format!("service {namespace}/{name} {outcome}\n"),
+            Output::Text => format!("service {namespace}/{name} {outcome}\n{}", backend_lines(flags)),
             Output::Json => format!("{}\n", serde_json::to_string_pretty(&object)?),
         })?;
         Ok(())
     })
+}
+
+fn backend_lines(flags: &Export) -> String {
+    let clusters = flags.backends.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|it| !it.is_empty());
+    let line = |cluster| format!("the backend for {cluster} is Service {}\n", backend_name(&flags.service.1, cluster));
+    clusters.map(line).collect()
 }
 
 async fn export(rest: &Client, flags: &Export) -> anyhow::Result<Value> {
@@ -131,6 +141,10 @@ async fn export(rest: &Client, flags: &Export) -> anyhow::Result<Value> {
     ensure!(
         !has(WEIGHTS_ANNOTATION) || service["spec"]["clusterIP"] != "None",
         "{namespace}/{name} is headless, so its clients choose their pod; export it with `--weights=`, or give it a cluster IP"
+    );
+    ensure!(
+        !has(BACKENDS_ANNOTATION) || service["spec"]["clusterIP"] != "None",
+        "{namespace}/{name} is headless, so its clients choose their pod; export it with `--backends=`, or give it a cluster IP"
     );
     ensure!(
         flags.host.as_deref().is_none_or(str::is_empty) || service["spec"]["type"] == "LoadBalancer",

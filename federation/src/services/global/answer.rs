@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, NS, SOA, TXT};
+use hickory_proto::rr::rdata::{CNAME, NS, SOA, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use ipnet::IpNet;
 use quorate_env::Random;
@@ -12,9 +12,11 @@ use quorate_env::Random;
 use super::CHECK_LABEL;
 use super::choice::Choice;
 use super::name::Apex;
+use crate::services::model::Family;
 
 /// Every client takes this much over UDP. Only a long list of name servers is larger.
 pub(super) const MAX_UDP_BYTES: u16 = 512;
+const ACME_LABEL: &str = "_acme-challenge";
 const NS_TTL_SECONDS: u32 = 3600;
 /// Refresh, retry and expiry. They are for secondary servers, of which there are none.
 const SOA_TIMERS: (i32, i32, i32) = (7200, 1800, 86_400);
@@ -48,6 +50,15 @@ impl Zone {
         regions.sort_by_key(|(range, _)| std::cmp::Reverse(range.prefix_len()));
         let soa = Record::from_rdata(absolute(name)?, apex.ttl_seconds, RData::SOA(soa));
         Some(Self { apex, soa, name_servers, regions })
+    }
+
+    /// Where the ACME challenge for a name is delegated to. `below` are the labels below the zone.
+    fn challenge_alias(&self, below: &[String]) -> Option<Name> {
+        if self.apex.acme_domain.is_empty() || below.last()? != ACME_LABEL {
+            return None;
+        }
+        let own: Vec<_> = below.iter().rev().map(String::as_str).collect();
+        Name::from_ascii(format!("{}.{}.", own.join("."), self.apex.acme_domain)).ok()
     }
 
     fn region_of(&self, client: IpAddr) -> &str {
@@ -117,24 +128,38 @@ impl Table {
         // The name is repeated as it was asked: resolvers vary its case against forgery.
         let record = |ttl, data| Record::from_rdata(query.name().clone(), ttl, data);
         let (ttl, is_check) = (zone.apex.ttl_seconds, below == [CHECK_LABEL]);
+        let choice = self.hosts.get(&asked);
         response.metadata.authoritative = true;
+
+        if let Some(alias) = zone.challenge_alias(below).filter(|_| self.exists(&asked[..asked.len() - 1])) {
+            response.add_answer(record(ttl, RData::CNAME(CNAME(alias))));
+            return ResponseCode::NoError;
+        }
         response.answers = match query.query_type() {
             RecordType::SOA if below.is_empty() => vec![record(ttl, zone.soa.data.clone())],
             RecordType::NS if below.is_empty() => {
                 zone.name_servers.iter().map(|name| record(NS_TTL_SECONDS, RData::NS(NS(name.clone())))).collect()
             }
             RecordType::TXT if is_check => vec![record(ttl, RData::TXT(TXT::new(vec![zone.apex.uid.clone()])))],
-            RecordType::A | RecordType::ANY => {
-                let addresses = self.hosts.get(&asked).map(|choice| choice.addresses(zone.region_of(client), random));
-                addresses.into_iter().flatten().map(|address| record(ttl, RData::A(A(address)))).collect()
+            // The resolver then asks another name server, and does not remember an empty answer.
+            RecordType::A | RecordType::AAAA if choice.is_some_and(|choice| choice.is_unresolved) => {
+                return ResponseCode::ServFail;
+            }
+            kind @ (RecordType::A | RecordType::AAAA | RecordType::ANY) => {
+                let family = if kind == RecordType::AAAA { Family::IPv6 } else { Family::IPv4 };
+                let addresses = choice.map(|choice| choice.addresses(family, zone.region_of(client), random));
+                addresses.into_iter().flatten().map(|address| record(ttl, RData::from(address))).collect()
             }
             _ => Vec::new(),
         };
         if response.answers.is_empty() {
             response.add_authority(zone.soa.clone());
         }
-        // A name with hosts below it exists too. Resolvers that ask label by label would stop at NXDOMAIN.
-        let exists = self.hosts.range(asked.clone()..).next().is_some_and(|(name, _)| name.starts_with(&asked));
-        if exists || is_check { ResponseCode::NoError } else { ResponseCode::NXDomain }
+        if self.exists(&asked) || is_check { ResponseCode::NoError } else { ResponseCode::NXDomain }
+    }
+
+    /// A name with hosts below it exists too. Resolvers that ask label by label would stop at NXDOMAIN.
+    fn exists(&self, name: &[String]) -> bool {
+        self.hosts.range(name.to_vec()..).next().is_some_and(|(found, _)| found.starts_with(name))
     }
 }

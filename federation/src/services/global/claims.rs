@@ -68,6 +68,7 @@ pub(super) fn names(
             ttl_seconds: zone.spec.ttl_seconds,
             regions: zone.spec.regions.clone(),
             region: region.to_owned(),
+            acme_domain: zone.spec.acme_domain.clone(),
         });
     }
     names
@@ -99,8 +100,8 @@ pub(in crate::services) fn condition(
         not_ready("HostTaken", format!("The older export of {} has {host}. Choose another host.", name.service))
     } else if !name.targets.iter().any(|target| target.cluster == cluster) {
         not_ready("TooManyClusters", format!("{host} leads to {MAX_TARGETS} other clusters. Export it from fewer."))
-    } else if entry.addresses.is_empty() {
-        let message = "The Service has no IPv4 load balancer address. Give it the type LoadBalancer, and check that the \
+    } else if entry.all_addresses().next().is_none() && entry.hostnames.is_empty() {
+        let message = "The Service has no load balancer address. Give it the type LoadBalancer, and check that the \
                        cluster has a load balancer.";
         not_ready("NoAddress", message.to_owned())
     } else if let Some(oldest) = oldest {

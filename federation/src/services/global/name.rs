@@ -27,6 +27,9 @@ pub(super) struct Apex {
     pub regions: BTreeMap<String, Vec<String>>,
     /// The region of the cluster that holds this object.
     pub region: String,
+    /// The domain that ACME challenges are delegated to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub acme_domain: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

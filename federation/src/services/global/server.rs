@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::NAMES;
 use super::answer::{MAX_UDP_BYTES, Table};
+use super::balancers::Balancers;
 use super::choice::{self, Choice};
 use super::name::GlobalName;
 use crate::client::Client;
@@ -50,6 +51,7 @@ async fn follow(member: &Client, table: &Shared, scope: &Scope) -> Infallible {
     let queue = Arc::<Queue>::default();
     let names = Mirror::start(scope, Source::new(member, NAMES), Index::Name, &queue);
     let mut prober = Prober::new(&queue, member.env(), scope);
+    let mut balancers = Balancers::new(&queue, member.env(), scope);
     let (mut worker, mut has_warned) = (Worker::new(member.clone(), queue), false);
     loop {
         let mut dirty = worker.next().await;
@@ -63,7 +65,8 @@ async fn follow(member: &Client, table: &Shared, scope: &Scope) -> Infallible {
         }
         for key in &dirty.keys {
             match names.get(key).map(|object| object::spec::<GlobalName>(&object)) {
-                Some(Ok(name)) => {
+                Some(Ok(mut name)) => {
+                    balancers.resolve(key, &mut name.targets);
                     let targets = name.targets.iter().flat_map(|it| choice::probes(&it.entry)).collect();
                     let health = prober.set(key, &name.namespace, targets);
                     table.write().set(&key.1, name.zone, Choice::new(&name.targets, &health));
@@ -71,6 +74,7 @@ async fn follow(member: &Client, table: &Shared, scope: &Scope) -> Infallible {
                 // A newer hub may have written it. The answers stay as they are.
                 Some(Err(_logged)) => {}
                 None => {
+                    balancers.resolve(key, &mut []);
                     prober.set(key, "", Vec::new());
                     table.write().remove(&key.1);
                 }

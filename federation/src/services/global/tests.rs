@@ -197,3 +197,55 @@ fn answers_are_authoritative_and_everything_else_is_refused() {
         assert_eq!(world.table().respond(no_query, EU.parse().unwrap(), MAX_UDP_BYTES, &world.random), None);
     }
 }
+
+#[test]
+fn ipv6_draws_no_client_to_a_standby_and_takes_no_answer_from_ipv4() {
+    let answers = |world: &World| {
+        let records = [RecordType::A, RecordType::AAAA].into_iter().flat_map(|kind| world.ask(HOST, kind, EU).answers);
+        records.map(|record| record.data.to_string()).collect::<Vec<_>>()
+    };
+    let mut world = World::new();
+    world.edit(|entry| {
+        entry.routing = "failover=eu,us".parse().unwrap();
+        if entry.addresses[0].to_string() == US {
+            entry.add_addresses("2001:db8::2".parse().ok());
+        }
+    });
+    assert_eq!(answers(&world), [EU]);
+    world.down = vec![EU];
+    assert_eq!(answers(&world), [US, "2001:db8::2"]);
+
+    world.edit(|entry| entry.routing = "failover=us,eu".parse().unwrap());
+    world.down = vec![US];
+    assert_eq!(answers(&world), [EU, "2001:db8::2"]);
+}
+
+#[test]
+fn an_unresolved_balancer_gives_no_empty_answer() {
+    let mut world = World::new();
+    world.edit(|entry| {
+        entry.addresses.clear();
+        entry.hostnames = vec!["lb.test".into()];
+    });
+    assert_eq!(world.ask(HOST, RecordType::A, EU).metadata.response_code, ResponseCode::ServFail);
+}
+
+#[test]
+fn the_acme_challenge_of_an_existing_name_is_an_alias() {
+    let mut world = World::new();
+    let challenge = format!("_acme-challenge.{HOST}");
+    assert_eq!(world.resolve(&challenge), [""; 0]);
+
+    world.zones.get_mut("global.test").unwrap().spec.acme_domain = "acme.test".into();
+    assert_eq!(world.resolve(&challenge), ["_acme-challenge.web.shop.acme.test."]);
+    assert_eq!(world.resolve("_ACME-challenge.global.test"), ["_acme-challenge.acme.test."]);
+    assert_eq!(world.resolve("_acme-challenge.missing.global.test"), [""; 0]);
+}
+
+/// Member clusters have stored this, and name servers of earlier releases read it.
+#[test]
+fn the_stored_format_opens() {
+    let stored: serde_json::Value = serde_json::from_str(include_str!("name-level-9.json")).unwrap();
+    let name: GlobalName = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(serde_json::json!(name), stored);
+}
