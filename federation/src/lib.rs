@@ -20,7 +20,7 @@
 //! 5. `config`, `placement`, `token`
 //! 6. `members`
 //! 7. `enrollment`, `propagate`, `services`, `view`
-//! 8. `install`, `leases`, `member`
+//! 8. `install`, `leases`, `member`, `overview`
 //! 9. `agent`, `hub`
 
 mod addresses;
@@ -42,6 +42,8 @@ pub mod members;
 #[cfg(test)]
 mod mock;
 mod object;
+#[doc(hidden)]
+pub mod overview;
 pub mod placement;
 pub mod propagate;
 mod relay;

@@ -16,12 +16,15 @@ mod pause;
 mod place;
 mod rebalance;
 mod rollout;
+mod status;
 mod token;
 
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Federation {
+    /// Show the member clusters, Placements and exports, and what needs attention.
+    Status(status::Status),
     // Members.
     /// Add a cluster that the hub can reach, or replace its credential.
     Join(join::Join),
@@ -62,6 +65,7 @@ pub(crate) enum Federation {
 
 pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
     match command {
+        Federation::Status(flags) => status::run(flags),
         // Members.
         Federation::Join(flags) => join::run(flags),
         Federation::Leave(flags) => leave::run(flags),
