@@ -435,6 +435,15 @@ spec:
                             min: {type: number}
                             max: {type: number}
                             caBundle: {type: string, format: byte, description: 'The CAs to trust, as PEM. If absent, those of the machine.'}
+                            secretRef:
+                              description: >-
+                                A Secret on the hub with the key token, or with username and password, which the check's
+                                author may read. By default it is in the Placement's namespace. Needs feature level 9.
+                              type: object
+                              required: [name]
+                              properties:
+                                name: {type: string, maxLength: 253, pattern: '^[a-z0-9][-.a-z0-9]*$'}
+                                namespace: {type: string, maxLength: 63, pattern: '^[a-z0-9][-a-z0-9]*$'}
                             interval:
                               description: The time between two checks, at least 1s. If absent, 10s.
                               type: string

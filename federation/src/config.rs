@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::autoscaled::Autoscaled;
 use crate::credentials;
-use crate::fetch::{Fetch, without_network};
+use crate::fetch::{Fetch, FetchAs, anonymous, without_network};
 use crate::routes::Routes;
 
 /// The feature level of the newest fields of the federation API.
@@ -30,6 +30,9 @@ pub struct Config {
     /// For the controller of HorizontalPodAutoscalers that runs beside the hub.
     pub autoscaled: Autoscaled,
     pub fetch: Fetch,
+    /// Replaces `fetch`.
+    #[doc(hidden)]
+    pub fetch_as: Option<FetchAs>,
     /// The level that all of the hub's Raft members support. By default, every level.
     #[doc(hidden)]
     pub feature_level: Arc<dyn Fn() -> u32 + Send + Sync>,
@@ -46,6 +49,7 @@ impl Config {
             connect,
             autoscaled: Autoscaled::default(),
             fetch: without_network(),
+            fetch_as: None,
             feature_level: Arc::new(|| u32::MAX),
         }
     }
@@ -53,6 +57,10 @@ impl Config {
     /// Whether every member that can become the leader knows the fields of this release.
     pub(crate) fn is_upgraded(&self) -> bool {
         (self.feature_level)() >= FIELDS_LEVEL
+    }
+
+    pub(crate) fn check_client(&self) -> FetchAs {
+        self.fetch_as.clone().unwrap_or_else(|| anonymous(Arc::clone(&self.fetch)))
     }
 }
 

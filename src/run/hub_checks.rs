@@ -1,12 +1,14 @@
-//! Gives the checks of staged rollouts the API server's HTTP client.
+//! Gives the checks of staged rollouts the API server's HTTP client, which follows no redirect.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Uri};
 use quorate_apiserver::outbound::Outbound;
 use quorate_apiserver::server::Server;
 use quorate_env::Scope;
-use quorate_federation::fetch::Fetch;
+use quorate_federation::fetch::{Fetch, FetchAs};
 
 /// Longer than a check waits, so that the check's own message is reported.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -14,13 +16,22 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// Replaces the client's own message, which quotes the URL and so a token in it.
 const INVALID: &str = "its url or caBundle is invalid (percent-encode quotes and angle brackets in a url)";
 
-pub(crate) fn fetch(server: &Server, scope: &Scope) -> Fetch {
+pub(crate) fn fetch_as(server: &Server, scope: &Scope) -> FetchAs {
     let outbound = Outbound::new(server.storage().clone(), server.env().clone(), scope);
+    Arc::new(move |authorization| fetch(outbound.clone(), authorization))
+}
+
+fn fetch(outbound: Outbound, authorization: Option<HeaderValue>) -> Fetch {
     Arc::new(move |url, ca_pem| {
         let client = outbound.url(&url, &ca_pem);
+        let headers: HeaderMap = authorization.iter().map(|value| (AUTHORIZATION, value.clone())).collect();
+
         Box::pin(async move {
-            let client = client.map_err(|_quotes_url| INVALID.to_owned())?.bounded(REPLY_BYTES_MAX);
-            let reply = client.get(TIMEOUT).await.map_err(|error| error.fault.to_string())?;
+            let client = client.ok().ok_or(INVALID)?.bounded(REPLY_BYTES_MAX);
+            let uri: Uri = url.parse().ok().ok_or(INVALID)?;
+            let path = uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+
+            let reply = client.fetch(&path, headers, TIMEOUT).await.map_err(|error| error.fault.to_string())?;
             Ok((reply.code.as_u16(), reply.body))
         })
     })

@@ -297,7 +297,8 @@ impl Parts {
         let run = if let Some(routes) = &self.hub {
             self.hub_metrics.follow(&client, &self.env, scope);
             let mut config = routes.config(client);
-            (config.autoscaled, config.fetch) = (autoscaled, hub_checks::fetch(&self.server, &part));
+            config.autoscaled = autoscaled;
+            config.fetch_as = Some(hub_checks::fetch_as(&self.server, &part));
             hub::run(config, env, part)
         } else {
             member::run(member::Config::new(client), env, part)

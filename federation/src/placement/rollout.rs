@@ -61,7 +61,14 @@ pub(crate) struct Check {
     pub max: Option<f64>,
     /// PEM in base64.
     pub ca_bundle: String,
+    pub secret_ref: Option<SecretRef>,
     interval: Option<Period>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct SecretRef {
+    pub name: String,
+    pub namespace: Option<String>,
 }
 
 impl Strategy {

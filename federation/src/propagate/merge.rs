@@ -110,38 +110,6 @@ pub(super) fn merge(template: &Template, previous: &Value, parts: &[Part<'_>], u
     status
 }
 
-/// Shows a failed rollout on a workload, or takes that back. `failure` is a message and a time.
-pub(super) fn show_failure(template: &Template, status: &mut Value, failure: Option<(String, String)>) {
-    const PREFIX: &str = "staged rollout: ";
-    if template.kind.resource.group() != "apps" || !status.is_object() {
-        return;
-    }
-
-    let mut conditions = items(status, "/conditions").to_vec();
-    conditions.retain(|condition| !text(condition, "/message").starts_with(PREFIX));
-    if let Some((message, time)) = failure {
-        let mut condition = json!({
-            "type": "Stalled", "status": "True", "reason": "ProgressDeadlineExceeded",
-            "message": format!("{PREFIX}{message}"), "lastTransitionTime": time,
-        });
-        // Clients read this condition only of an observed generation. For other kinds they would take that for success.
-        if &*template.kind.id == "deployment.apps" {
-            condition["type"] = json!("Progressing");
-            condition["status"] = json!("False");
-            condition["lastUpdateTime"] = json!(time);
-            status["observedGeneration"] = json!(template.generation);
-        }
-        conditions.retain(|other| other["type"] != condition["type"]);
-        conditions.push(condition);
-    }
-
-    if conditions.is_empty() {
-        remove(status, "/conditions");
-    } else {
-        status["conditions"] = Value::Array(conditions);
-    }
-}
-
 /// Orders the parts from the one that needs the most attention to the one that needs the least.
 fn progress(kind: &str, part: &Part<'_>) -> (u8, bool, bool) {
     let status = part.status;

@@ -3,6 +3,7 @@
 //! The modules below gather facts from the watches and carry out the results. The decisions between the two are pure
 //! functions of typed inputs: [`super::next_record`], [`super::placing`], [`super::moving`] and [`crate::placement`].
 
+mod accounts;
 mod autoscalers;
 mod data;
 mod dependents;
@@ -48,7 +49,7 @@ use super::{Dirty, Hub, restore};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error};
 use crate::config::Config;
-use crate::fetch::{self, Fetch};
+use crate::fetch::{self, FetchAs};
 use crate::members::Registry;
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
@@ -166,7 +167,7 @@ pub(super) struct Planner {
     starved: BTreeMap<(ObjectKey, String), Instant>,
     unplaced: unplaced::Unplaced,
     autoscaled: Autoscaled,
-    fetch: Fetch,
+    fetch: FetchAs,
     scope: Scope,
 }
 
@@ -243,7 +244,7 @@ impl Planner {
             starved: BTreeMap::new(),
             unplaced: BTreeMap::new(),
             autoscaled: Autoscaled::default(),
-            fetch: fetch::without_network(),
+            fetch: fetch::anonymous(fetch::without_network()),
             scope: scope.clone(),
         })
     }
@@ -271,7 +272,7 @@ impl Planner {
 
     pub(super) async fn run(&mut self, config: &Config) {
         self.autoscaled = config.autoscaled.clone();
-        self.fetch = Arc::clone(&config.fetch);
+        self.fetch = config.check_client();
         let hub = Arc::clone(&self.inputs.hub);
         let mut members = self.inputs.members.subscribe();
         let clock = &hub.rest.env().clock;

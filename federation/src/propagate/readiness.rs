@@ -30,6 +30,10 @@ pub(super) fn assess(entry: &Entry, part: &Part<'_>, is_reported: bool) -> Readi
         Some(_) => Readiness::NotReady(format!("{} of {} ready", count(part.status, "readyReplicas"), part.replicas)),
         None => Readiness::NotReady("not ready".to_owned()),
     };
+    // What has run to its end is not started in another cluster.
+    if template.finished && entry.copy.is_none() {
+        return Readiness::Ready;
+    }
     if !part.current && (template.can_be_pinned() || rule.is_some()) {
         return verdict(false);
     }
@@ -56,7 +60,9 @@ pub(super) fn assess(entry: &Entry, part: &Part<'_>, is_reported: bool) -> Readi
         return verdict(is_built_in_ready(&template.kind.id, part));
     }
 
-    match by_convention(part.status, target.replicas.map(|_| part.replicas)) {
+    // Without the subresource, each write of the status raises the generation.
+    let generation = entry.copy.as_ref().filter(|_| template.kind.merges_status).map(|copy| copy.generation);
+    match by_convention(part.status, generation, target.replicas.map(|_| part.replicas)) {
         Some(is_ready) => verdict(is_ready),
         None if has_status(part.status) => {
             Readiness::Unknown(format!("its status has no Ready condition; {NEXT_STEP}"))
@@ -70,21 +76,26 @@ pub(super) fn assess(entry: &Entry, part: &Part<'_>, is_reported: bool) -> Readi
 
 fn is_built_in_ready(kind: &str, part: &Part<'_>) -> bool {
     let has = |field, wanted| count(part.status, field) >= wanted;
-    let is_true = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
+    let is_true = |wanted: &str| {
+        items(part.status, "/conditions").iter().any(|it| it["type"] == wanted && it["status"] == "True")
+    };
     match kind {
         "deployment.apps" => has("availableReplicas", part.replicas) && has("updatedReplicas", part.replicas),
         "statefulset.apps" | "replicaset.apps" | "replicationcontroller" => has("readyReplicas", part.replicas),
         "daemonset.apps" => has("numberAvailable", count(part.status, "desiredNumberScheduled")),
-        "pod" => part.status["phase"] == "Succeeded" || items(part.status, "/conditions").iter().any(is_true),
+        "pod" => part.status["phase"] == "Succeeded" || is_true("Ready"),
+        "job.batch" => !is_true("Failed") && (has("ready", 1) || is_true("Complete") || is_true("Suspended")),
+        "persistentvolumeclaim" => part.status["phase"] != "Lost",
         _ => true,
     }
 }
 
 /// Whether all signs of readiness in a custom resource's status agree that it is ready. `None` if it has none.
-fn by_convention(status: &Value, replicas: Option<u64>) -> Option<bool> {
+fn by_convention(status: &Value, generation: Option<i64>, replicas: Option<u64>) -> Option<bool> {
+    let generation = status["observedGeneration"].as_i64().or(generation);
     let conditions = items(status, "/conditions").iter().filter_map(|condition| {
         let is_true = condition["status"] == "True";
-        let generations = condition["observedGeneration"].as_i64().zip(status["observedGeneration"].as_i64());
+        let generations = condition["observedGeneration"].as_i64().filter(|own| *own > 0).zip(generation);
         match text(condition, "/type") {
             "Ready" | "Available" | "Healthy" => Some(is_true && generations.is_none_or(|(own, all)| own >= all)),
             "Stalled" | "Reconciling" | "Degraded" | "Failed" if is_true => Some(false),
@@ -115,9 +126,11 @@ mod tests {
             (json!({"conditions": available, "readyReplicas": 2, "updatedReplicas": 0}), Some(false)),
             (json!({"conditions": available, "phase": "Degraded"}), Some(false)),
             (json!({"state": "RUNNING", "updatedReplicas": 2}), None),
+            (json!({"conditions": [{"type": "Ready", "status": "True", "observedGeneration": 2}]}), Some(false)),
+            (json!({"conditions": [{"type": "Ready", "status": "True", "observedGeneration": 3}]}), Some(true)),
             (Value::Null, None),
         ] {
-            assert_eq!(by_convention(&status, Some(2)), expected, "{status}");
+            assert_eq!(by_convention(&status, Some(3), Some(2)), expected, "{status}");
         }
     }
 }

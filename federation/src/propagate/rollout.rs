@@ -1,6 +1,9 @@
 //! Revisions and checks of staged rollouts, and what `quorate federation rollout` reads and writes.
 
+pub(super) mod accounts;
 pub(super) mod check;
+mod credential;
+pub(super) mod failure;
 pub(super) mod kubectl;
 pub(super) mod revision;
 mod undo;

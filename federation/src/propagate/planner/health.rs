@@ -141,6 +141,10 @@ impl Inputs {
         let mut unknown = Vec::new();
         let (mut problems, mut failing) = (Vec::new(), Vec::new());
         for (cluster, peer) in self.peers.iter().filter(|(cluster, _)| runs_latest(cluster)) {
+            if peer.is_paused() {
+                unknown.extend(progress.members.contains(cluster).then(|| format!("{cluster} is paused")));
+                continue;
+            }
             if peer.member.reach == Reach::Unreachable {
                 problems.extend(progress.members.contains(cluster).then(|| format!("{cluster} is unreachable")));
                 continue;

@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde_json::json;
+
 use super::health::{Health, Proven};
 use super::revisions::{Changed, Unsaved};
 use super::scales::Scales;
 use super::{Inputs, Planner, Unit};
+use crate::client::{Severity, record_event};
 use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::Decision;
@@ -17,6 +20,9 @@ use crate::placement::rollout::{Evidence, Phase, Progress, Site, Strategy, Timer
 use crate::propagate::rollout::APPROVAL_PREFIX;
 use crate::propagate::rollout::check::Running;
 use crate::propagate::rollout::revision::Revision;
+
+/// The objects of a failed revision that get an Event. Workloads come first.
+const FAILURE_EVENTS_MAX: usize = 32;
 
 /// What the leader holds of a unit's rollout beside the stored [`Progress`].
 #[derive(Debug, Default)]
@@ -34,6 +40,8 @@ pub(super) struct Staging {
     changed: Option<Changed>,
     pub scales: Scales,
     watch: Watch,
+    /// The last failed attempt for which this leader has recorded Events.
+    announced: Option<u32>,
 }
 
 /// The observation of one attempt at a stage. A new leader begins it again.
@@ -185,6 +193,7 @@ impl Planner {
         }
         for (namespace, name) in due {
             let note = self.inputs.units[&namespace][&name].rollout_note(&namespace);
+            self.announce_failure(&namespace, &name);
             self.revise(&namespace, &name);
             self.save_revision(&namespace, &name);
             if !self.follow_scales(&namespace, &name) {
@@ -195,6 +204,33 @@ impl Planner {
             }
         }
         self.erase_revisions();
+    }
+
+    /// Some kinds have no conditions, and `kubectl describe` shows those of few.
+    fn announce_failure(&mut self, namespace: &str, name: &PolicyName) {
+        let Some(unit) = self.unit(namespace, name) else { return };
+        let failed = unit.progress().filter(|it| matches!(it.phase, Phase::Paused | Phase::RolledBack));
+        let Some(attempt) = failed.map(|progress| progress.attempt) else { return };
+        if unit.staging.announced.replace(attempt) == Some(attempt) {
+            return;
+        }
+
+        let unit = &self.inputs.units[namespace][name];
+        let templates = self.inputs.staged_templates(namespace, unit).into_iter();
+        let mut failures: Vec<_> = templates.filter_map(|it| Some((unit.failure_of(&it)?.0, it))).collect();
+        failures.sort_by_key(|(_, template)| !template.can_be_pinned());
+        failures.truncate(FAILURE_EVENTS_MAX);
+
+        let hub = self.inputs.hub.rest.clone();
+        self.scope.spawn_until_cancelled("rollout events", async move {
+            for (message, template) in failures {
+                let resource = &template.kind.resource;
+                let metadata =
+                    json!({"namespace": template.key.namespace, "name": template.key.name, "uid": template.uid});
+                let object = json!({"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata});
+                record_event(&hub, &object, Severity::Warning, "RolloutFailed", &message).await;
+            }
+        });
     }
 
     fn revise(&mut self, namespace: &str, name: &PolicyName) {
@@ -258,6 +294,7 @@ impl Planner {
         let (policy, record) = unit.settled()?;
         let mut sites = self.inputs.sites(strategy, policy, record);
         sites.retain(|site| site.is_reachable && progress.updated.get(site.name) == Some(&progress.latest));
+        sites.retain(|site| !self.inputs.peers[site.name].is_paused());
 
         let mut previous = std::mem::take(&mut watch.checks);
         let mut problem = None;
@@ -271,7 +308,14 @@ impl Planner {
                 Some((spec, subjects, running)) if Arc::ptr_eq(&spec, &unit.behaviour) && subjects == clusters => {
                     running
                 }
-                _ => Running::start(check, &clusters, &self.fetch, self.inputs.hub.rest.env(), &self.scope),
+                _ => Running::start(
+                    check,
+                    &policy.name.namespace,
+                    &clusters,
+                    &self.fetch,
+                    &self.inputs.hub.rest,
+                    &self.scope,
+                ),
             };
             let found = running
                 .problem()

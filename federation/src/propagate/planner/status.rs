@@ -17,10 +17,11 @@ use crate::placement::policy::PolicyName;
 use crate::propagate::FIELD_MANAGER;
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Kept, Surplus, Want};
-use crate::propagate::merge::{drop_unused_claims, limit_to_existing, merge, show_failure, summary_replica_set};
+use crate::propagate::merge::{drop_unused_claims, limit_to_existing, merge, summary_replica_set};
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::readiness::{self, Readiness};
 use crate::propagate::report::{self, Report, Site, State};
+use crate::propagate::rollout::failure::{show_failure, without_failure};
 use crate::propagate::template::Template;
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");
@@ -202,7 +203,8 @@ impl Planner {
             if dividing.is_some() && &*key.kind == kinds::CLAIM {
                 drop_unused_claims(&mut parts);
             }
-            let mut status = merge(&template, &stored.status, &parts, unplaced.into());
+            let previous = without_failure(&template, &stored.status);
+            let mut status = merge(&template, previous.as_ref().unwrap_or(&stored.status), &parts, unplaced.into());
             if dividing.is_some_and(|unit| unit.behaviour.has_dependents_follow()) {
                 limit_to_existing(&mut status, &parts);
             }

@@ -161,7 +161,7 @@ impl Inputs {
                 Some(None) if has_data || live.is_some() && is_setting(&kind.id) && unit.adds_data(newest, number) => {
                     newest
                 }
-                _ => number,
+                _ => unit.recreation_of_account(key, number).unwrap_or(number),
             };
             let is_replaced =
                 has_data && version_in(number).flatten().zip(live).is_some_and(|(it, live)| it.uid != live.uid);
@@ -196,6 +196,7 @@ impl Inputs {
             };
             wanted.targets.extend(clusters.into_iter().filter_map(|cluster| targets.remove_entry(cluster)));
         }
+        self.withhold_deleted_account(key, unit, &mut wanted);
         Some(wanted)
     }
 

@@ -11,8 +11,9 @@ use quorate_env::{Env, Scope};
 use serde_json::Value;
 use tokio_util::sync::DropGuard;
 
-use crate::client::{escape, items, text};
-use crate::fetch::Fetch;
+use super::credential::Credential;
+use crate::client::{Client, escape, items, text};
+use crate::fetch::FetchAs;
 use crate::placement::rollout::Check;
 
 /// In a URL or query, it makes the check run once for each cluster of the stage.
@@ -32,31 +33,34 @@ pub(in crate::propagate) struct Running {
 }
 
 impl Running {
+    /// `namespace` is the Placement's.
     pub(in crate::propagate) fn start(
         check: &Check,
+        namespace: &str,
         clusters: &[String],
-        fetch: &Fetch,
-        env: &Env,
+        fetch: &FetchAs,
+        hub: &Client,
         scope: &Scope,
     ) -> Self {
         let problem = Arc::new(Mutex::new(Some("the check has not answered".to_owned())));
         let is_per_cluster = check.url.contains(CLUSTER) || check.query.as_ref().is_some_and(|it| it.contains(CLUSTER));
         let subjects = if is_per_cluster { clusters.to_vec() } else { vec![String::new()] };
-        let (check, fetch, env, result) = (check.clone(), Arc::clone(fetch), env.clone(), Arc::clone(&problem));
+
+        let check = check.clone();
+        let namespace = namespace.to_owned();
+        let fetch = Arc::clone(fetch);
+        let hub = hub.clone();
+        let result = Arc::clone(&problem);
         let scope = scope.child("rollout check");
         scope.spawn_until_cancelled("check", async move {
             loop {
-                let asked: Vec<_> = subjects.iter().map(|cluster| ask(&check, cluster, &fetch, &env)).collect();
-                let mut failures = stream::iter(asked).buffered(REQUESTS_MAX);
-                let mut found = None;
-                while found.is_none()
-                    && let Some(failure) = failures.next().await
-                {
-                    found = failure;
-                }
-                drop(failures);
+                // Each round reads the Secret, which may have been rotated.
+                let found = match Credential::read(&hub, check.secret_ref.as_ref(), &namespace).await {
+                    Ok(credential) => ask_all(&check, &credential, &subjects, &fetch, hub.env()).await,
+                    Err(problem) => Some(format!("the check fails: {problem}")),
+                };
                 *result.lock() = found;
-                env.clock.sleep(check.interval()).await;
+                hub.env().clock.sleep(check.interval()).await;
             }
         });
         Self { problem, _stop: scope.token().drop_guard() }
@@ -68,11 +72,29 @@ impl Running {
     }
 }
 
+/// Returns the first problem.
+async fn ask_all(
+    check: &Check,
+    credential: &Credential,
+    clusters: &[String],
+    fetch: &FetchAs,
+    env: &Env,
+) -> Option<String> {
+    let asked: Vec<_> = clusters.iter().map(|cluster| ask(check, credential, cluster, fetch, env)).collect();
+    let mut answers = stream::iter(asked).buffered(REQUESTS_MAX);
+    loop {
+        if let Some(problem) = answers.next().await? {
+            return Some(problem);
+        }
+    }
+}
+
 /// The message leaves the URL out, which may hold a token.
-async fn ask(check: &Check, cluster: &str, fetch: &Fetch, env: &Env) -> Option<String> {
+async fn ask(check: &Check, credential: &Credential, cluster: &str, fetch: &FetchAs, env: &Env) -> Option<String> {
+    let fetch = fetch(credential.authorization.clone());
     let ca = STANDARD.decode(&check.ca_bundle).unwrap_or_default();
     let problem = match env.clock.timeout(TIMEOUT, fetch(url(check, cluster), ca)).await {
-        Ok(Ok((code, body))) => evaluate(check, code, &body).err()?,
+        Ok(Ok((code, body))) => evaluate(check, &credential.secrets, code, &body).err()?,
         Ok(Err(error)) => format!("{}; see that the hub reaches its url", quote(&error)),
         Err(_) => format!("no answer within {} s; see that the hub reaches its url", TIMEOUT.as_secs()),
     };
@@ -96,10 +118,10 @@ fn url(check: &Check, cluster: &str) -> String {
 }
 
 /// A server may repeat the token that it refuses.
-fn redact(check: &Check, message: &str) -> String {
+fn redact(check: &Check, secrets: &[String], message: &str) -> String {
     let parameters = check.url.split(['?', '&']).skip(1);
     let values = parameters.map(|parameter| parameter.split_once('=').map_or(parameter, |(_, value)| value));
-    let tokens = values.filter(|value| value.len() >= TOKEN_BYTES_MIN);
+    let tokens = values.filter(|value| value.len() >= TOKEN_BYTES_MIN).chain(secrets.iter().map(String::as_str));
     tokens.fold(message.to_owned(), |message, token| message.replace(token, "[redacted]"))
 }
 
@@ -107,10 +129,15 @@ fn quote(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(QUOTE_MAX).collect()
 }
 
-fn evaluate(check: &Check, code: u16, body: &[u8]) -> Result<(), String> {
+fn evaluate(check: &Check, secrets: &[String], code: u16, body: &[u8]) -> Result<(), String> {
     let answer: Value = check.query.as_ref().and_then(|_| serde_json::from_slice(body).ok()).unwrap_or_default();
+    if (300..400).contains(&code) {
+        return Err(format!("HTTP {code}; the hub follows no redirect, so give the final url"));
+    }
     if !(200..300).contains(&code) {
-        return Err(format!("HTTP {code} {}", quote(&redact(check, text(&answer, "/error")))).trim_end().to_owned());
+        return Err(format!("HTTP {code} {}", quote(&redact(check, secrets, text(&answer, "/error"))))
+            .trim_end()
+            .to_owned());
     }
     let samples: Vec<_> = match text(&answer, "/data/resultType") {
         _ if check.query.is_none() => return Ok(()),
@@ -124,7 +151,7 @@ fn evaluate(check: &Check, code: u16, body: &[u8]) -> Result<(), String> {
     if let Some(warning) = warning.or((answer["isPartial"] == true).then_some("isPartial")) {
         return Err(format!(
             "the answer may lack data ({}); check the server's stores",
-            quote(&redact(check, warning))
+            quote(&redact(check, secrets, warning))
         ));
     }
     if samples.contains(&"NaN") {
@@ -171,8 +198,8 @@ mod tests {
     fn a_token_that_the_server_repeats_is_not_reported() {
         let mut check = promql();
         check.url = "http://prometheus/?org=1&token=CanaryValue".to_owned();
-        let problem = evaluate(&check, 401, br#"{"error": "CanaryValue is no token of 1"}"#);
-        assert_eq!(problem, Err("HTTP 401 [redacted] is no token of 1".to_owned()));
+        let problem = evaluate(&check, &["pw".to_owned()], 401, br#"{"error": "CanaryValue:pw is no token of 1"}"#);
+        assert_eq!(problem, Err("HTTP 401 [redacted]:[redacted] is no token of 1".to_owned()));
     }
 
     #[test]
@@ -183,7 +210,7 @@ mod tests {
             ("warnings", json!(["PromQL info: no counter"]), true),
         ] {
             let answer = json!({"data": {"resultType": "scalar", "result": [1, "0"]}, field: value});
-            assert_eq!(evaluate(&promql(), 200, answer.to_string().as_bytes()).is_ok(), passes, "{answer}");
+            assert_eq!(evaluate(&promql(), &[], 200, answer.to_string().as_bytes()).is_ok(), passes, "{answer}");
         }
     }
 
@@ -192,14 +219,17 @@ mod tests {
         let passes = |values: &[&str]| {
             let series: Vec<_> = values.iter().map(|value| json!({"value": [1, value]})).collect();
             let answer = json!({"data": {"resultType": "vector", "result": series}});
-            evaluate(&promql(), 200, answer.to_string().as_bytes()).is_ok()
+            evaluate(&promql(), &[], 200, answer.to_string().as_bytes()).is_ok()
         };
         assert!(passes(&["0", "0.01"]));
         for values in [&["0", "0.02"][..], &[], &["NaN"], &["+Inf"]] {
             assert!(!passes(values), "{values:?}");
         }
-        assert_eq!(evaluate(&promql(), 400, br#"{"error": "parse error"}"#), Err("HTTP 400 parse error".to_owned()));
-        assert!(evaluate(&promql(), 200, b"<html>").is_err());
-        assert_eq!([200, 302].map(|code| evaluate(&Check::default(), code, b"").is_ok()), [true, false]);
+        assert_eq!(
+            evaluate(&promql(), &[], 400, br#"{"error": "parse error"}"#),
+            Err("HTTP 400 parse error".to_owned())
+        );
+        assert!(evaluate(&promql(), &[], 200, b"<html>").is_err());
+        assert_eq!([200, 302].map(|code| evaluate(&Check::default(), &[], code, b"").is_ok()), [true, false]);
     }
 }

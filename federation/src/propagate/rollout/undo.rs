@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_api::patch::merge::diff;
 use serde_json::{Value, json};
 
+use super::accounts::{former_users, is_revocable};
 use super::revision::{Revision, Version, is_staged, key_of};
 use super::{Error, Rollout};
 use crate::client::{Client, Request, text};
@@ -111,6 +112,9 @@ impl Rollout {
             let action = match restore_scale(chosen, undone, live.as_ref()) {
                 // It exists, but is no longer copied.
                 Some(Action::Create(_)) if found.is_some() => continue,
+                Some(Action::Create(_)) if is_revocable(&key) && former_users(&key, &target, &latest).is_empty() => {
+                    continue;
+                }
                 Some(Action::Patch(mut patch)) => {
                     patch["metadata"]["uid"] = json!(live.map(|live| live.uid));
                     Action::Patch(patch)

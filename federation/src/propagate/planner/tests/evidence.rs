@@ -144,3 +144,57 @@ async fn a_rule_for_a_misspelt_kind_is_reported() {
     lab.place("shop", json!({ "healthCheckExprs": rules })).await;
     assert_eq!(lab.reasons("shop"), ["UnusedHealthRule"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_shows_on_other_workloads_until_it_is_tried_again() {
+    for (kind, plural, expected) in [
+        ("StatefulSet", "statefulsets", json!([2, "Stalled", "True"])),
+        ("Database", "databases", json!([2, "Ready", "False"])),
+    ] {
+        let mut lab = Lab::new();
+        let shown = |lab: &Lab| {
+            let status = lab.hub.get(plural, "shop", "db").unwrap()["status"].take();
+            json!([status["observedGeneration"], status["conditions"][0]["type"], status["conditions"][0]["status"]])
+        };
+        create(&lab.hub, kind, "db", json!({"replicas": 1, "image": "good"}));
+        lab.place("shop", staged(json!({}))).await;
+        make_ready(&lab.eu, plural, "db");
+        make_ready(&lab.us, plural, "db");
+
+        create(&lab.hub, kind, "db", json!({"image": "bad"}));
+        lab.pass(LONG).await;
+        assert_eq!(shown(&lab), expected);
+
+        rollout(&lab).await.approve(&lab.hub.rest(), false).await.unwrap();
+        lab.settle().await;
+        assert_eq!(shown(&lab), json!([1, "Ready", "True"]));
+        lab.depose();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_waits_or_has_failed_is_not_ready() {
+    let mut lab = Lab::new();
+    lab.hub.patch("jobs", "shop", "backup", &json!({"apiVersion": "batch/v1", "kind": "Job", "spec": {}}));
+    lab.place("shop", only("eu")).await;
+
+    let failed = json!({"conditions": [{"type": "Failed", "status": "True"}]});
+    for (status, is_ready) in [(json!({"active": 1}), false), (json!({"ready": 1}), true), (failed, false)] {
+        lab.eu.patch("jobs", "shop", "backup", &json!({ "status": status }));
+        lab.settle().await;
+        assert_eq!(lab.report("shop")["ready"], is_ready, "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_cluster_neither_passes_nor_fails_its_stage() {
+    let mut lab = shop(staged(json!({}))).await;
+    lab.paused.insert("eu");
+    set_image(&lab, "web", "v2");
+    lab.pass(LONG).await;
+    assert_eq!(images(&lab), json!(["v1", "v1"]));
+
+    lab.paused.clear();
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!(images(&lab), json!(["v2", "v2"]));
+}

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::lab::Lab;
-use super::rollouts::{rollout, set_image, shop, staged};
+use super::rollouts::{field, rollout, set_image, shop, staged, succeed};
 use super::server::Server;
 use super::{LONG, create, only, with};
 use crate::client::{items, text};
@@ -206,4 +206,76 @@ async fn a_tenants_role_sends_no_definition() {
 
     assert_eq!(lab.copies("roles", "own"), [Some(1), None]);
     assert_eq!(lab.eu.get("customresourcedefinitions", "", "databases.example.com"), None);
+}
+
+fn run_as(lab: &Lab, account: &str) {
+    create(&lab.hub, "ServiceAccount", account, json!({}));
+    create(&lab.hub, "Deployment", "web", json!({"template": {"spec": {"serviceAccountName": account}}}));
+}
+
+/// `web` runs as `app`, and `robot` has only tokens.
+async fn accounts(placement: Value) -> Lab {
+    let mut lab = shop(placement).await;
+    run_as(&lab, "app");
+    create(&lab.hub, "ServiceAccount", "robot", json!({}));
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!(lab.reasons("shop"), ["RolledOut"]);
+    lab
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_stage_delays_the_deletion_of_an_account_and_no_rollback_or_undo_restores_it() {
+    let mut lab = accounts(staged(json!({}))).await;
+    let copies = |lab: &Lab| ["app", "robot"].map(|account| lab.copies("serviceaccounts", account));
+    set_image(&lab, "web", "bad");
+    lab.hub.set("serviceaccounts", "shop", "app", None);
+    lab.hub.set("serviceaccounts", "shop", "robot", None);
+    lab.settle().await;
+    assert_eq!(copies(&lab), [[None; 2]; 2]);
+
+    lab.depose();
+    lab.pass(LONG).await;
+    assert_eq!((lab.reasons("shop"), copies(&lab)), (vec!["RolledBack".to_owned()], [[None; 2]; 2]));
+    let undo = rollout(&lab).await.undo(&lab.hub.rest(), None).await.unwrap();
+    assert_eq!(undo.changes(), [("revert", "deployment.apps/web".to_owned())]);
+
+    run_as(&lab, "next");
+    lab.pass(LONG).await;
+    assert_eq!(copies(&lab), [[None; 2]; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_account_that_is_recreated_with_a_bad_revision_is_replaced_once_everywhere() {
+    let mut lab = accounts(staged(json!({}))).await;
+    let uids = |lab: &Lab| field(lab, "serviceaccounts", "robot", "/metadata/uid");
+    let before = uids(&lab);
+    set_image(&lab, "web", "bad");
+    lab.hub.set("serviceaccounts", "shop", "robot", None);
+    create(&lab.hub, "ServiceAccount", "robot", json!({}));
+    lab.settle().await;
+
+    let after = uids(&lab);
+    assert!((0..2).all(|member| after[member].is_string() && after[member] != before[member]), "{before} {after}");
+    lab.pass(LONG).await;
+    assert_eq!((lab.reasons("shop"), uids(&lab)), (vec!["RolledBack".to_owned()], after));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_account_stays_with_the_old_pods_until_the_revision_is_complete() {
+    let mut lab = accounts(with(staged(json!({})), "clusters", json!({"names": ["eu"]}))).await;
+    let uids = |lab: &Lab| field(lab, "serviceaccounts", "app", "/metadata/uid");
+    let before = uids(&lab);
+    run_as(&lab, "next");
+    lab.hub.set("serviceaccounts", "shop", "app", None);
+    lab.settle().await;
+    lab.depose();
+    lab.pass(LONG).await;
+    assert_eq!((lab.reasons("shop"), uids(&lab)), (vec!["RolledBack".to_owned()], before));
+
+    lab.place("shop", staged(json!({}))).await;
+    assert_eq!(lab.copies("serviceaccounts", "app"), [Some(1); 2]);
+
+    set_image(&lab, "web", "v2");
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!(lab.copies("serviceaccounts", "app"), [None; 2]);
 }

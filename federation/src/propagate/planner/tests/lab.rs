@@ -136,7 +136,7 @@ impl Lab {
         };
         let clock = planner.inputs.hub.rest.env().clock.clone();
         let end = clock.now() + time;
-        planner.fetch = Arc::clone(&self.fetch);
+        planner.fetch = crate::fetch::anonymous(Arc::clone(&self.fetch));
         planner.inputs.is_upgraded = self.is_upgraded;
         while clock.now() < end {
             self.show_members(&mut planner);
