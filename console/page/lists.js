@@ -13,6 +13,8 @@ const since = (field) => ({ title: 'Age', width: '64px', value: (row) => -Date.p
 const state = (title, width, field) => ({ ...plain(title, width, field), rank: (row) => severity(row[field]), cell: (row) => badge(row[field]) });
 
 const NAME = { ...plain('Name', 'minmax(150px, 3fr)', 'name'), cell: ({ name }) => h('strong', { title: name }, name) };
+/** The pods of a workload differ only at the end of their names. */
+const POD_NAME = { ...NAME, cell: ({ name }) => h('strong.keep-end', { title: name }, h('bdi', name)) };
 const NAMESPACE = quiet('Namespace', 'minmax(96px, 1.3fr)', (row) => row.namespace);
 const STATUS = state('Status', 'minmax(120px, 1.7fr)', 'status');
 
@@ -44,7 +46,7 @@ export const workloadsView = table({
 export const podsView = table({
   noun: 'pods', tables: ['Pod'], rows: () => rows('Pod'), sortBy: 'Status', target: openHref,
   columns: [
-    NAME, STATUS, NAMESPACE, quiet('Node', '1.5fr', (pod) => pod.node), plain('Restarts', '90px', 'restarts'),
+    POD_NAME, STATUS, NAMESPACE, quiet('Node', 'minmax(110px, 1.5fr)', (pod) => pod.node), plain('Restarts', '90px', 'restarts'),
     { ...plain('CPU req.', '96px', 'cpu'), cell: (pod) => (pod.cpu ? cores(pod.cpu) : muted('–')) },
     { ...plain('Memory req.', '120px', 'memory'), cell: (pod) => (pod.memory ? bytes(pod.memory) : muted('–')) },
     since('created'),

@@ -11,7 +11,14 @@ const NAMED_MAX = 4;
 /** The load at which each shade of the map begins. */
 const SHADES = [0, 0.001, 0.25, 0.5, 0.75];
 
-const fullness = ({ load, allocatable }) => Math.max(...['cpu', 'memory', 'pods'].map((it) => share(load[it], allocatable[it])));
+const RESOURCES = { cpu: 'CPU', memory: 'memory', pods: 'pods' };
+const fullness = ({ load, allocatable }) => Math.max(...Object.keys(RESOURCES).map((it) => share(load[it], allocatable[it])));
+
+/** Names the resource that a node has the least of left. */
+function fullnessLabel(node) {
+  const scarcest = Object.keys(RESOURCES).find((it) => share(node.load[it], node.allocatable[it]) === fullness(node));
+  return `${percent(fullness(node))} ${RESOURCES[scarcest]}`;
+}
 
 const nodesByZone = derived(['Node', 'Pod'], () => {
   const byZone = Map.groupBy(nodes().toSorted((one, other) => natural(one.name, other.name)), (node) => node.zone);
@@ -66,7 +73,7 @@ function memberPanel(member) {
 }
 
 function nodePanel(zone, { own, ready, pods, cpu, memory, map }) {
-  const named = (node) => h('li.line', h('span.grow', link(node)), node.status === 'Ready' ? meter(fullness(node)) : badge(node.status));
+  const named = (node) => h('li.line', h('span.grow', link(node)), node.status === 'Ready' ? meter(fullness(node), fullnessLabel(node)) : badge(node.status));
   const tally = h('a', { href: viewHref('nodes', zone), class: ready < own.length && 'bad' }, `${count(ready)} of ${plural(own.length, 'node')} ready`);
   return h('.nodes',
     h('.line', h('span.grow', tally), muted(plural(pods, 'pod'))),
