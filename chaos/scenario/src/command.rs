@@ -257,6 +257,12 @@ fn check_machine(scenario: &Scenario, topology: &Topology, runs_containers: bool
         needed.extend([("mkfs.ext4", "e2fsprogs"), ("fsfreeze", "util-linux")]);
     }
     for fault in faults(&scenario.faults) {
+        if fault.cuts_power() {
+            needed.push(("mkfs.ext4", "e2fsprogs"));
+        }
+        if matches!(fault.action, Action::Delay { .. }) && fault.target.selector().is_some() {
+            needed.push(("iptables", "iptables"));
+        }
         if let Action::Partial(partial) = fault.action {
             needed.extend(partial.programs());
         }

@@ -4,6 +4,8 @@ mod clock;
 mod container;
 mod disk;
 pub(crate) mod drain;
+mod follow;
+mod freeze;
 pub(crate) mod isolate;
 pub(crate) mod leadership;
 mod network;
@@ -31,6 +33,10 @@ use crate::world::{World, on_each};
 
 /// A load is healthy once its requests have been good for this long.
 const HEALTHY_SECONDS: f64 = 1.0;
+/// Between two checks that a fault still holds.
+const VERIFY_PERIOD: Duration = Duration::from_secs(1);
+/// Parallel faults of one duration end this close together, and may undo each other then.
+const END_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Waits until every load is healthy and `pods` pods are ready. Returns since when that is so.
 pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<f64> {
@@ -198,6 +204,35 @@ impl Injection<'_> {
     fn hold(&self) {
         self.world.hold(self.remaining());
         self.end();
+    }
+
+    /// As [`Self::hold`], with a call of `verify` every `period`. Its error ends the fault, and fails it.
+    fn hold_verified(&self, period: Duration, mut verify: impl FnMut() -> Result<()>) -> Result<()> {
+        while self.world.hold(period.min(self.remaining())) && !self.remaining().is_zero() {
+            let remaining = self.remaining();
+            if let Err(error) = verify()
+                && remaining > END_TOLERANCE
+            {
+                self.end();
+                let held = self.fault.duration.saturating_sub(remaining);
+                return Err(error.context(format!("it lapsed after {held:.1?}")));
+            }
+        }
+
+        self.end();
+        Ok(())
+    }
+
+    /// Records the pods that the fault has followed its selector to.
+    fn add_targets(&self, targets: impl IntoIterator<Item = String>) {
+        let Some(index) = self.record.get() else { return };
+        let known = &mut self.world.recording.lock().faults[index].targets;
+
+        for target in targets {
+            if !known.contains(&target) {
+                known.push(target);
+            }
+        }
     }
 
     fn remaining(&self) -> Duration {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_env::home::{self, Home};
 use quorate_lab::process::run;
 use quorate_lab::programs::cache_dir;
 use quorate_reflector::client::{items, text};
@@ -70,10 +71,15 @@ fn example_archive() -> Result<PathBuf> {
     if let Some(archive) = packaged.filter(|archive| archive.is_file()) {
         return Ok(archive);
     }
-    let folder = cache_dir()?.join("images");
-    let archive = folder.join("probe.tar");
-    ensure!(archive.is_file(), "run `images/build {}`", folder.display());
-    Ok(archive)
+
+    // sudo changes HOME, and the user has built the image without it.
+    let own = cache_dir()?.join("images");
+    let callers = home::expand(Path::new("~/.cache/quorate/images"), Home::SudoUser).ok();
+    let callers = callers.filter(|_| std::env::var_os("SUDO_USER").is_some());
+
+    let found =
+        std::iter::once(&own).chain(&callers).map(|folder| folder.join("probe.tar")).find(|file| file.is_file());
+    found.with_context(|| format!("run `images/build {}`", callers.unwrap_or(own).display()))
 }
 
 /// The containers of every pod template in an object, whatever its kind.

@@ -1,6 +1,7 @@
 //! `quorate-chaos scenario`: a user's application under load and faults, with verdicts and reports.
 //!
-//! Knows the `quorate` binary's flags and the public API, and nothing of their internals.
+//! Knows the `quorate` binary's flags and the public API. Of a node's internals it knows the names of its pods'
+//! interfaces, and where its data directory has volumes, pod addresses and DNS settings.
 //!
 //! Start at `spec` (what a scenario file says), then `run` (the phases of a run).
 //!
@@ -11,7 +12,7 @@
 //!
 //! Invariants, and who checks them:
 //! - bad input is refused with its line before anything starts (`spec::tests`);
-//! - a fault without evidence, or a load without requests, fails the run (`verdict::tests`);
+//! - a fault that lapses or has no evidence, or a load without requests, fails the run (`verdict::tests`, `tests/chaos/`);
 //! - no fault begins once the run has failed, and active ones are healed (`verdict::tests`, `tests/chaos/`);
 //! - users' text is escaped in every report (`report::tests`);
 //! - nothing is left behind, also after an interruption (`tests/chaos/`).

@@ -1,5 +1,6 @@
 //! Sends each load at its rate, whether or not earlier requests have been answered, and records every outcome.
 
+mod resolver;
 mod socket;
 
 use std::collections::BTreeSet;
@@ -138,7 +139,7 @@ impl<'a> Sender<'a> {
         let healthy: Vec<_> = all.iter().copied().filter(|node| !node.is_avoided()).collect();
         let nodes = if healthy.is_empty() { all } else { healthy };
         let node = nodes[number % nodes.len()];
-        client.enter(&node.namespace)?;
+        client.enter(node)?;
         request(&client).with_context(|| format!("from {}", node.name))
     }
 

@@ -44,6 +44,7 @@ pub(crate) fn start<'a>(world: &'a World<'_>, scope: &'a Scope<'a, '_>) {
         for member in testbed.topology.select(|machine| machine.role == Role::Member) {
             every(MEMBER_PERIOD, Box::new(move || sample_member(world, testbed, member)));
         }
+        every(MEMBER_PERIOD, Box::new(move || sample_down_nodes(world, testbed)));
     } else {
         sample_status(world);
         every(MEMBER_PERIOD, Box::new(|| sample_status(world)));
@@ -97,8 +98,30 @@ fn list(world: &World<'_>, cluster: usize, path: &str) -> Option<Vec<Value>> {
     api::pages(path, "", |call: Request| world.apis[cluster].json(&call.timeout(LIST_TIMEOUT))).ok()
 }
 
+/// The API calls them Ready until their grace period is over, and may be down itself.
+fn sample_down_nodes(world: &World<'_>, testbed: &Testbed) {
+    for (machine, spec) in testbed.machines.iter().zip(&testbed.topology.machines) {
+        if spec.role == Role::Node && machine.is_down() {
+            let state = if machine.is_silent() { State::Killed } else { State::Down };
+            let nodes = machine.nodes.lock().clone();
+            for name in nodes {
+                world.recording.lock().note_state(&name, &spec.zone, world.now(), state);
+            }
+        }
+    }
+}
+
+fn down_nodes(world: &World<'_>) -> BTreeSet<String> {
+    let machines = world.testbed.iter().flat_map(|testbed| &testbed.machines);
+
+    machines.filter(|machine| machine.is_down()).flat_map(|machine| machine.nodes.lock().clone()).collect()
+}
+
 fn sample_nodes(world: &World<'_>, cluster: usize) {
-    for node in list(world, cluster, "/api/v1/nodes").unwrap_or_default() {
+    let nodes = list(world, cluster, "/api/v1/nodes").unwrap_or_default();
+    let down = down_nodes(world);
+
+    for node in nodes.into_iter().filter(|node| !down.contains(text(node, "/metadata/name"))) {
         let state = match node.pointer("/spec/unschedulable") {
             _ if !is_ready(&node) => State::NotReady,
             Some(Value::Bool(true)) => State::Cordoned,
@@ -133,9 +156,7 @@ pub(crate) fn matches(selector: &LabelSelector, pod: &Value) -> bool {
 
 /// With the index of their cluster. A pod on a machine that a fault has taken down is not ready, whatever the API still says.
 pub(crate) fn ready_pods(world: &World<'_>, is_wanted: impl Fn(&Value) -> bool) -> Vec<(usize, Value)> {
-    let machines = world.testbed.iter().flat_map(|testbed| &testbed.machines);
-    let down: BTreeSet<String> =
-        machines.filter(|own| own.is_down()).flat_map(|own| own.nodes.lock().clone()).collect();
+    let down = down_nodes(world);
     let is_serving = |pod: &&Value| {
         is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null() && !down.contains(text(pod, "/spec/nodeName"))
     };

@@ -69,6 +69,8 @@ pub(crate) enum State {
     Ready,
     Cordoned,
     NotReady,
+    /// A node without power, whatever its condition in the API.
+    Killed,
 }
 
 #[derive(Debug, Clone, Serialize)]

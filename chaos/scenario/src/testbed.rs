@@ -1,6 +1,7 @@
 //! The clusters of a topology as real processes: each machine has a network namespace and a routed subnet of its own.
 
 mod copy;
+mod disks;
 mod machine;
 
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use parking_lot::Mutex;
 use quorate_lab::await_until::await_until;
 use quorate_lab::clock::ProcessClock;
-use quorate_lab::disk::{self, Disk};
+use quorate_lab::disk;
 use quorate_lab::lab::{self, Lab};
 use quorate_lab::partial::PartialFault;
 use quorate_lab::process::run;
@@ -20,6 +21,7 @@ use quorate_reflector::client::{Request, text};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
+use self::disks::Disks;
 pub(crate) use self::machine::{Avoided, Machine};
 use crate::api::{self, Api, STATUS_PATH, is_ready, tolerate};
 use crate::spec::Scenario;
@@ -82,9 +84,13 @@ impl Testbed {
         let mut testbed =
             Self { topology: topology.clone(), programs, router, machines: Vec::new(), tokens: Mutex::default(), lab };
         let (disks, clocks) = (exposed(scenario, topology, needs_disk), exposed(scenario, topology, needs_clock));
+        let power_cuts = faults(&scenario.faults).into_iter().filter(|fault| fault.cuts_power());
+        let unpowered: Vec<usize> =
+            power_cuts.flat_map(|fault| fault.target.candidates(topology).unwrap_or_default().concat()).collect();
         for (index, spec) in topology.machines.iter().enumerate() {
             let (address, directory) = (testbed.lab.add_routed(index)?, &testbed.lab.dir);
-            let disk = disks.contains(&index).then(|| Disk::create(directory, &spec.name)).transpose()?;
+            let loses_power = unpowered.contains(&index) && !(testbed.is_copy() && spec.role == Role::Node);
+            let disk = Disks::create(directory, spec, disks.contains(&index), loses_power)?;
             let setting = directory.join(format!("{}.clock", spec.name));
             let clock = clocks.contains(&index).then(|| ProcessClock::new(&setting)).transpose()?;
             testbed.machines.push(Machine::new(index, &spec.name, address, disk, clock, &testbed.programs.binary));
@@ -165,11 +171,10 @@ impl Testbed {
         let list = |entry: fn(&Machine) -> String| {
             members.iter().map(|at| entry(&self.machines[*at])).collect::<Vec<_>>().join(",")
         };
-        let data = machine.disk.as_ref().map_or(&self.lab.dir, |disk| &disk.folder).join(&spec.name);
         let mut flags = vec![
             format!("--name={}", spec.name),
             format!("--zone={}", spec.zone),
-            format!("--data-dir={}", data.display()),
+            format!("--data-dir={}", machine.disks.data_dir.display()),
         ];
         let (command, more) = match spec.role {
             Role::Member => {

@@ -1,5 +1,8 @@
 //! A file system of its own for each member, in an image, so that it can be full and lose power without the machine's.
 
+#[doc(hidden)]
+pub mod power;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -41,18 +44,27 @@ pub struct Disk {
 
 impl Disk {
     pub fn create(directory: &Path, name: &str) -> Result<Self> {
-        let disk =
-            Self { image: directory.join(format!("{name}.img")), folder: directory.join(format!("{name}.disk")) };
-        File::create(&disk.image)?.set_len(IMAGE_BYTES)?;
-        run_words(&["mkfs.ext4", "-q", "-F", "-m", "0", text(&disk.image)?])?;
+        Self::create_at(directory.join(format!("{name}.img")), directory.join(format!("{name}.disk")), IMAGE_BYTES)
+    }
+
+    /// An empty file system, mounted at `folder`.
+    #[doc(hidden)]
+    pub fn create_at(image: PathBuf, folder: PathBuf, bytes: u64) -> Result<Self> {
+        let disk = Self { image, folder };
+        File::create(&disk.image)?.set_len(bytes)?;
+        run_words(&["mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_journal_init=1", text(&disk.image)?])?;
+
         std::fs::create_dir_all(&disk.folder)?;
         disk.mount()?;
+        std::fs::remove_dir(disk.folder.join("lost+found"))?;
+        File::open(&disk.folder)?.sync_all()?;
+
         Ok(disk)
     }
 
     fn mount(&self) -> Result<()> {
         // Nothing is written back before its time: the less is on the platters, the more a power cut takes.
-        run_words(&["mount", "-o", "loop,commit=300", text(&self.image)?, text(&self.folder)?]).map(drop)
+        run_words(&["mount", "-o", "loop,commit=300,noinit_itable", text(&self.image)?, text(&self.folder)?]).map(drop)
     }
 
     fn unmount(&self) -> Result<()> {

@@ -315,11 +315,7 @@ fn sweep(dir: &Path, run: u32) {
         // Containers do not end with what watches them.
         kill_all(&processes_in(cgroup));
     }
-    let mounts = std::fs::read_to_string("/proc/thread-self/mounts").unwrap_or_default();
-    let below = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)).filter(|path| path.starts_with(&text));
-    for path in below {
-        tell_failure(run_words(&["umount", "--lazy", path]));
-    }
+    tell_failure(crate::mounts::detach(|mount| mount.path.starts_with(&text)));
     for cgroup in &cgroups {
         let folder = cgroup.to_string_lossy();
         tell_failure(await_uninterrupted("an empty cgroup", SWEEP_DEADLINE, || {

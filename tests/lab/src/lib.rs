@@ -20,6 +20,7 @@ pub mod clock;
 pub mod disk;
 pub mod interrupt;
 pub mod lab;
+mod mounts;
 mod node_paths;
 #[doc(hidden)]
 pub mod partial;

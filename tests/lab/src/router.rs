@@ -22,6 +22,12 @@ const TABLE: &str = "100";
 /// More packets wait in the device, which drops them when it is full.
 const MAX_IN_FLIGHT: usize = 20_000;
 const MAX_PACKET_BYTES: usize = 2048;
+const UDP: u8 = 17;
+/// TCP, UDP and SCTP.
+const PROTOCOLS_WITH_PORTS: [u8; 3] = [6, UDP, 132];
+const VXLAN_PORT: u16 = 8472;
+/// The headers of UDP, VXLAN and Ethernet.
+const VXLAN_OVERHEAD: usize = 8 + 8 + 14;
 const LOSS_RESOLUTION: u32 = 1_000_000;
 
 /// A source and a destination.
@@ -37,6 +43,9 @@ pub struct Impairment {
     pub jitter: Duration,
     /// The share of packets that is dropped; 1 cuts the links.
     pub loss: f64,
+    /// Only packets from or to these ports; all if there are none.
+    #[doc(hidden)]
+    pub ports: Vec<u16>,
 }
 
 /// The packets that an [`Impairment`] has met.
@@ -57,9 +66,12 @@ struct Links {
 
 impl Links {
     /// How long a packet takes; none if it is dropped.
-    fn transit(&mut self, link: Link, random: &Random) -> Option<Duration> {
+    fn transit(&mut self, link: Link, ports: &[u16], random: &Random) -> Option<Duration> {
         let mut transit = Some(self.delays.get(&link).copied().unwrap_or(self.default_delay));
-        for (impairment, hits) in self.impairments.values_mut().filter(|(own, _)| own.links.contains(&link)) {
+        let applies = |own: &Impairment| {
+            own.links.contains(&link) && (own.ports.is_empty() || ports.iter().any(|port| own.ports.contains(port)))
+        };
+        for (impairment, hits) in self.impairments.values_mut().filter(|(own, _)| applies(own)) {
             let draw = || {
                 f64::from(u32::try_from(random.below(LOSS_RESOLUTION.into())).unwrap_or(0)) / f64::from(LOSS_RESOLUTION)
             };
@@ -120,7 +132,8 @@ impl Router {
                 received = device.recv(&mut buffer), if in_flight.len() < MAX_IN_FLIGHT => {
                     let Ok(length) = received else { return };
                     let packet = &buffer[..length];
-                    if let Some(transit) = link_of(packet).and_then(|link| self.0.lock().transit(link, random)) {
+                    let transit = |link| self.0.lock().transit(link, &ports_of(packet), random);
+                    if let Some(transit) = link_of(packet).and_then(transit) {
                         in_flight.insert((Instant::now() + transit, number), packet.to_vec());
                     }
                 }
@@ -138,6 +151,22 @@ impl Router {
 fn link_of(packet: &[u8]) -> Option<Link> {
     let address = |offset: usize| Some(Ipv4Addr::from(*packet.get(offset..)?.first_chunk::<4>()?));
     address(12).zip(address(16)).filter(|_| packet[0] >> 4 == 4)
+}
+
+/// The source and destination ports of an IPv4 packet, and those of the packet that it carries by VXLAN.
+fn ports_of(packet: &[u8]) -> Vec<u16> {
+    let [first, _, _, _, _, _, fragment_high, fragment_low, _, protocol, ..] = *packet else { return Vec::new() };
+    let is_later_fragment = fragment_high & 0x1f != 0 || fragment_low != 0;
+    if first >> 4 != 4 || is_later_fragment || !PROTOCOLS_WITH_PORTS.contains(&protocol) {
+        return Vec::new();
+    }
+
+    let payload = packet.get(usize::from(first & 0xf) * 4..).unwrap_or_default();
+    let mut ports: Vec<u16> = payload.as_chunks().0.iter().take(2).copied().map(u16::from_be_bytes).collect();
+    if protocol == UDP && ports.get(1) == Some(&VXLAN_PORT) {
+        ports.extend(ports_of(payload.get(VXLAN_OVERHEAD..).unwrap_or_default()));
+    }
+    ports
 }
 
 pub(crate) fn bridge(subnet: usize) -> String {
@@ -164,7 +193,7 @@ mod tests {
     fn impairments_add_up_on_their_own_links_and_direction() {
         let (one, other) = (Ipv4Addr::new(172, 31, 1, 11), Ipv4Addr::new(172, 31, 2, 11));
         let (milli, random, router) = (Duration::from_millis, Random::seeded(1), Router(Arc::default()));
-        let transit = |link| router.0.lock().transit(link, &random);
+        let transit = |link| router.0.lock().transit(link, &[], &random);
         let forth = Impairment { links: [(one, other)].into(), ..Impairment::default() };
         router.set_delay(one, other, milli(10));
         let slow = router.impair(Impairment { delay: milli(5), ..forth.clone() });

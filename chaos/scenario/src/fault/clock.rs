@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use quorate_env::Clock;
 use quorate_lab::await_until::await_until;
 use quorate_reflector::client::{Request, text};
 use serde_json::json;
 
-use super::{Injection, on_each};
+use super::{Injection, VERIFY_PERIOD, on_each};
 use crate::api::Failure;
 use crate::load::config_maps;
 use crate::spec::topology::Role;
@@ -21,17 +21,18 @@ const TOLERANCE_SECONDS: i64 = 2;
 pub(super) fn jump(injection: &Injection<'_>, seconds: i64) -> Result<String> {
     let (world, testbed) = (injection.world, injection.world.testbed()?);
     let machines = injection.resolve(&injection.fault.target)?;
-    let set = |seconds| {
-        machines
-            .iter()
-            .try_for_each(|index| testbed.machines[*index].clock.as_ref().context("no clock of its own")?.set(seconds))
-    };
+    let set = |seconds| machines.iter().try_for_each(|index| testbed.machines[*index].set_clock_offset(seconds));
     injection.begin(testbed.topology.names(&machines));
     set(seconds)?;
     let evidence = on_each(&machines, |index| await_jump(world, *index, seconds));
-    injection.hold();
+    let held = injection.hold_verified(VERIFY_PERIOD, || {
+        for machine in machines.iter().map(|index| &testbed.machines[*index]) {
+            ensure!(machine.clock_offset() == seconds, "another fault has set the clock of {}", machine.name);
+        }
+        Ok(())
+    });
     set(0)?;
-    let mut evidence = evidence?;
+    let mut evidence = held.and(evidence)?;
     evidence.dedup();
     Ok(evidence.join("; "))
 }

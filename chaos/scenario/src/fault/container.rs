@@ -1,5 +1,7 @@
 //! Faults of one container of a pod: a crash in place, and processes that compete for its CPU and memory.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -9,8 +11,9 @@ use quorate_lab::await_until::await_true;
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
+use super::follow::{self, Follower};
 use super::pods::{self, Pod};
-use super::{Injection, process};
+use super::{Injection, VERIFY_PERIOD, process};
 
 /// Joins the cgroups of the arguments before `--`, and runs the rest.
 const ENTER: &str = r#"until [ "$1" = -- ]; do echo $$ >"$1" || exit; shift; done; shift; exec "$@""#;
@@ -25,21 +28,43 @@ struct Container {
 /// A process that is killed when it is dropped.
 struct Stressor(Child);
 
-fn begin(injection: &Injection<'_>) -> Result<Vec<Container>> {
-    let find = |pod: Pod| {
+/// The stressors of each container by its id, and what those have used that are gone.
+#[derive(Default)]
+struct Stress {
+    commands: Vec<Vec<String>>,
+    running: BTreeMap<(String, usize), Stressor>,
+    ticks: u64,
+    most_pages: u64,
+    killed: usize,
+}
+
+impl Container {
+    fn find(injection: &Injection<'_>, pod: &Pod) -> Result<Self> {
         let name = injection.fault.container.as_deref().unwrap_or_else(|| text(&pod.object, "/spec/containers/0/name"));
         let status =
             status_of(&pod.object, name).with_context(|| format!("{} has no container {name}", pod.title()))?.clone();
+
         let id = text(&status, "/containerID").rsplit('/').next().filter(|id| !id.is_empty());
         let mut processes = pod.processes(injection.world.testbed()?)?;
         processes.retain(|pid| id.is_some_and(|id| cgroups(*pid).contains(id)));
         ensure!(!processes.is_empty(), "container {name} of {} does not run", pod.title());
-        Ok(Container { pod, status, processes })
-    };
-    let containers =
-        pods::choose_pods(injection, &injection.fault.target)?.into_iter().map(find).collect::<Result<Vec<_>>>()?;
-    injection
-        .begin(containers.iter().map(|own| format!("{}/{}", own.pod.title(), text(&own.status, "/name"))).collect());
+
+        Ok(Self { pod: pod.clone(), status, processes })
+    }
+
+    fn title(&self) -> String {
+        format!("{}/{}", self.pod.title(), text(&self.status, "/name"))
+    }
+
+    fn id(&self) -> &str {
+        text(&self.status, "/containerID")
+    }
+}
+
+fn begin<'a>(injection: &Injection<'_>, pods: impl IntoIterator<Item = &'a Pod>) -> Result<Vec<Container>> {
+    let containers = pods.into_iter().map(|pod| Container::find(injection, pod)).collect::<Result<Vec<_>>>()?;
+
+    injection.begin(containers.iter().map(Container::title).collect());
     Ok(containers)
 }
 
@@ -53,7 +78,8 @@ fn cgroups(pid: i32) -> String {
 }
 
 pub(super) fn crash(injection: &Injection<'_>) -> Result<String> {
-    let (world, containers) = (injection.world, begin(injection)?);
+    let world = injection.world;
+    let containers = begin(injection, &pods::choose_pods(injection, &injection.fault.target)?)?;
     for Container { processes, .. } in &containers {
         process::signal(processes, Signal::SIGKILL);
     }
@@ -68,28 +94,70 @@ pub(super) fn crash(injection: &Injection<'_>) -> Result<String> {
 }
 
 pub(super) fn stress(injection: &Injection<'_>, cpus: usize, bytes: i64) -> Result<String> {
-    let (containers, mut stressors) = (begin(injection)?, Vec::new());
-    for container in &containers {
-        let files = procs_files(&cgroups(container.processes[0]));
-        ensure!(!files.is_empty(), "the cgroups of {} are not below /sys/fs/cgroup", container.pod.title());
-        for _ in 0..cpus {
-            stressors.push(Stressor::start(&files, &["sh", "-c", "while :; do :; done"])?);
-        }
-        if bytes > 0 {
-            // It keeps its buffer while it waits for a reader of the pipe.
-            stressors.push(Stressor::start(
-                &files,
-                &["dd", "if=/dev/zero", &format!("bs={bytes}"), "count=1", "iflag=fullblock"],
-            )?);
-        }
+    let busy = ["sh", "-c", "while :; do :; done"].map(str::to_owned).to_vec();
+    let mut stress = Stress { commands: vec![busy; cpus], ..Stress::default() };
+    if bytes > 0 {
+        // It keeps its buffer while it waits for a reader of the pipe.
+        let size = format!("bs={bytes}");
+        stress.commands.push(["dd", "if=/dev/zero", &size, "count=1", "iflag=fullblock"].map(str::to_owned).to_vec());
     }
-    injection.hold();
-    let usage: Vec<Option<(u64, u64)>> = stressors.iter_mut().map(Stressor::usage).collect();
-    let killed = usage.iter().filter(|own| own.is_none()).count();
-    let (ticks, pages) = usage.iter().flatten().fold((0, 0), |sum, own| (sum.0 + own.0, sum.1 + own.1));
+
+    let mut follower = Follower::new(injection, &injection.fault.target)?;
+    let pods = follow::sampled(injection.world);
+    let running = follower.select(&pods).into_iter().filter(|pod| pod.is_running());
+    stress.cover(&begin(injection, running)?)?;
+
+    injection.hold_verified(VERIFY_PERIOD, || {
+        let pods = follow::sampled(injection.world);
+        let containers: Vec<_> =
+            follower.select(&pods).iter().filter_map(|pod| Container::find(injection, pod).ok()).collect();
+
+        injection.add_targets(containers.iter().map(Container::title));
+        stress.cover(&containers)
+    })?;
+    stress.cover(&[])?;
+
+    let Stress { ticks, most_pages: pages, killed, .. } = stress;
     ensure!(killed > 0 || (pages > 0 && (ticks > 0 || cpus == 0)), "the processes did not run; hold the fault longer");
     let killed = if killed == 0 { String::new() } else { format!("; {killed} were killed, as at a memory limit") };
     Ok(format!("the processes took {} ms of CPU and held {} MiB{killed}", ticks * 1000 / TICKS_PER_SECOND, pages / 256))
+}
+
+impl Stress {
+    /// Has each command run in each of the containers and in no other. One that was killed starts again.
+    fn cover(&mut self, containers: &[Container]) -> Result<()> {
+        let mut all_pages = 0;
+        self.running.retain(|(id, _), stressor| {
+            let Some((ticks, pages)) = stressor.usage() else {
+                self.killed += 1;
+                return false;
+            };
+
+            let stays = pages > 0 && containers.iter().any(|container| container.id() == id);
+            all_pages += pages;
+            self.ticks += if stays { 0 } else { ticks };
+            stays
+        });
+        self.most_pages = self.most_pages.max(all_pages);
+
+        for container in containers {
+            // Its processes may have exited since they were listed.
+            let Some(cgroups) = container.processes.iter().map(|pid| cgroups(*pid)).find(|text| !text.is_empty())
+            else {
+                continue;
+            };
+            let files = procs_files(&cgroups);
+            ensure!(!files.is_empty(), "the cgroups of {} are not below /sys/fs/cgroup", container.pod.title());
+
+            for (index, words) in self.commands.iter().enumerate() {
+                if let Entry::Vacant(entry) = self.running.entry((container.id().to_owned(), index)) {
+                    entry.insert(Stressor::start(&files, words)?);
+                }
+            }
+        }
+
+        Ok(())
+    }
 }
 
 /// The `cgroup.procs` of each hierarchy, from the text of `/proc/PID/cgroup`.
@@ -104,7 +172,7 @@ fn procs_files(cgroups: &str) -> Vec<PathBuf> {
 }
 
 impl Stressor {
-    fn start(files: &[PathBuf], words: &[&str]) -> Result<Self> {
+    fn start(files: &[PathBuf], words: &[String]) -> Result<Self> {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "sh", "-c", ENTER, "stress"]).args(files).arg("--").args(words);
         Ok(Self(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("setpriv, of util-linux")?))

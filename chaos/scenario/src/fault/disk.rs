@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use quorate_lab::disk::Disk;
 
-use super::{Injection, on_each};
+use super::{Injection, VERIFY_PERIOD, on_each};
 
 /// Between two stalls, so that waiting writes complete.
 const THAW: Duration = Duration::from_millis(10);
@@ -13,7 +13,7 @@ const THAW: Duration = Duration::from_millis(10);
 fn begin<'a>(injection: &Injection<'a>) -> Result<Vec<&'a Disk>> {
     let (testbed, machines) = (injection.world.testbed()?, injection.resolve(&injection.fault.target)?);
     injection.begin(testbed.topology.names(&machines));
-    machines.iter().map(|index| testbed.machines[*index].disk.as_ref().context("no disk of its own")).collect()
+    Ok(machines.iter().flat_map(|index| testbed.machines[*index].disks.all()).collect())
 }
 
 /// Freezes the file system again and again, so that each write waits for up to `by`.
@@ -34,7 +34,11 @@ pub(super) fn slow(injection: &Injection<'_>, by: Duration) -> Result<String> {
 
 pub(super) fn fill(injection: &Injection<'_>) -> Result<String> {
     let name = format!("ballast-{}", injection.fault.seed);
-    let ballast = begin(injection)?.iter().map(|disk| disk.fill(&name)).collect::<Result<Vec<_>>>()?;
-    injection.hold();
+    let disks = begin(injection)?;
+    let ballast = disks.iter().map(|disk| disk.fill(&name)).collect::<Result<Vec<_>>>()?;
+    injection.hold_verified(VERIFY_PERIOD, || {
+        ensure!(disks.iter().all(|disk| disk.folder.join(&name).exists()), "the file that filled the disk is gone");
+        Ok(())
+    })?;
     Ok(format!("no space was left after taking {} MiB", ballast.iter().map(|ballast| ballast.bytes >> 20).sum::<u64>()))
 }

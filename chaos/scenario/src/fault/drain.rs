@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_reflector::client::{Request, text};
 use serde_json::{Value, json};
 
-use super::{Injection, pods};
+use super::{Injection, VERIFY_PERIOD, pods};
 use crate::api::Api;
 use crate::observe::{ZONE_LABEL, is_owned_by};
 use crate::spec::target::Target;
@@ -34,10 +34,23 @@ pub(super) fn drain(injection: &Injection<'_>) -> Result<String> {
     let nodes = nodes(injection.world, &injection.fault.target)?;
     injection.begin(nodes.iter().map(|(_, name)| name.clone()).collect());
     let evicted = while_drained(injection.world, &nodes, || {
-        injection.hold();
-        Ok(())
+        injection.hold_verified(VERIFY_PERIOD, || check_cordons(injection.world, &nodes))
     })?;
     Ok(format!("nodes cordoned: {}; pods evicted and gone: {evicted}", nodes.len()))
+}
+
+/// While the API does not answer, it schedules nothing either.
+fn check_cordons(world: &World<'_>, nodes: &[(usize, String)]) -> Result<()> {
+    for (cluster, name) in nodes {
+        match world.apis[*cluster].json(&Request::get(&format!("{NODES}/{name}")).timeout(VERIFY_PERIOD)) {
+            Ok(node) => ensure!(node["spec"]["unschedulable"] == true, "{name} was uncordoned"),
+            Err(failure) if failure.is_outage() => break,
+            // An autoscaler removes drained nodes.
+            Err(_) => {}
+        }
+    }
+
+    Ok(())
 }
 
 /// Returns how many pods were evicted.

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_api::selector::{LabelSelector, Operator};
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
-use super::Injection;
 use super::pods::{self, Pod};
+use super::{Injection, VERIFY_PERIOD, follow};
 use crate::api::tolerate;
 use crate::observe::matches;
 use crate::spec::load::Probe;
@@ -19,7 +19,7 @@ use crate::validate::sources;
 use crate::world::{RUN_LABEL, World};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 
 pub(crate) fn policies(namespace: &str) -> String {
     format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies")
@@ -29,21 +29,27 @@ pub(crate) fn policies(namespace: &str) -> String {
 pub(crate) fn isolatable(world: &World<'_>, target: &Target) -> Result<Vec<Pod>> {
     let pods = pods::matching(world, target)?;
     for (cluster, namespace) in places(&pods) {
-        for policy in world.apis[cluster].list(&policies(namespace), "")? {
-            let mut here = pods.iter().filter(|pod| pod.cluster == cluster && pod.namespace() == namespace);
-            if let Some(pod) = here.find(|pod| admits(&policy, &pod.object)) {
-                let (name, pod) = (text(&policy, "/metadata/name"), pod.title());
-                bail!(
-                    "NetworkPolicy {name} admits traffic of {pod}, which no other policy can deny; remove it or this fault"
-                );
-            }
-        }
+        check_none_admits(&world.apis[cluster].list(&policies(&namespace), "")?, &pods, cluster, &namespace)?;
     }
     Ok(pods)
 }
 
-fn places(pods: &[Pod]) -> BTreeSet<(usize, &str)> {
-    pods.iter().map(|pod| (pod.cluster, pod.namespace())).collect()
+fn check_none_admits(policies: &[Value], pods: &[Pod], cluster: usize, namespace: &str) -> Result<()> {
+    for pod in pods.iter().filter(|pod| pod.cluster == cluster && pod.namespace() == namespace) {
+        if let Some(policy) = policies.iter().find(|policy| admits(policy, &pod.object)) {
+            let name = text(policy, "/metadata/name");
+            let pod = pod.title();
+            bail!(
+                "NetworkPolicy {name} admits traffic of {pod}, which no other policy can deny; remove it or this fault"
+            );
+        }
+    }
+
+    Ok(())
+}
+
+fn places(pods: &[Pod]) -> BTreeSet<(usize, String)> {
+    pods.iter().map(|pod| (pod.cluster, pod.namespace().to_owned())).collect()
 }
 
 fn admits(policy: &Value, pod: &Value) -> bool {
@@ -73,32 +79,81 @@ fn policy(name: &str, run_id: &str, selector: &LabelSelector) -> Result<Value> {
     }))
 }
 
+/// One policy, in each namespace that has had a matching pod.
+struct Isolation<'a> {
+    world: &'a World<'a>,
+    name: String,
+    policy: Value,
+    places: BTreeSet<(usize, String)>,
+    avoided: Vec<Avoided<'a>>,
+}
+
+impl Isolation<'_> {
+    fn cover(&mut self, pods: &[Pod]) -> Result<()> {
+        self.avoided = avoid_hosts(self.world, pods)?;
+
+        for (cluster, namespace) in places(pods) {
+            let request = Request::post(&policies(&namespace), &self.policy);
+            if self.places.insert((cluster, namespace)) {
+                tolerate(409, self.world.apis[cluster].retry(&request))?;
+            }
+        }
+
+        Ok(())
+    }
+
+    fn verify(&self, pods: &[Pod]) -> Result<()> {
+        for (cluster, namespace) in &self.places {
+            // While the API does not answer, no policy changes.
+            let request = Request::get(&policies(namespace)).timeout(VERIFY_PERIOD);
+            let Ok(list) = self.world.apis[*cluster].json(&request) else { continue };
+
+            let all = items(&list, "/items");
+            let exists = all.iter().any(|policy| policy["metadata"]["name"] == self.name);
+            ensure!(exists, "NetworkPolicy {namespace}/{} was deleted", self.name);
+            check_none_admits(all, pods, *cluster, namespace)?;
+        }
+
+        Ok(())
+    }
+
+    fn remove(&self) -> Result<()> {
+        for (cluster, namespace) in &self.places {
+            let request = Request::delete(&format!("{}/{}", policies(namespace), self.name), &json!({}));
+            tolerate(404, self.world.apis[*cluster].retry(&request))?;
+        }
+
+        Ok(())
+    }
+}
+
 pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
-    let (world, fault) = (injection.world, injection.fault);
-    let pods = isolatable(world, &fault.target)?;
-    let name = format!("chaos-{}-{:x}", world.run_id, fault.seed);
-    let policy = policy(&name, &world.run_id, fault.target.selector().context("not a target of pods")?)?;
-    let _avoided = avoid_hosts(world, &pods)?;
+    let world = injection.world;
+    let selector = injection.fault.target.selector().context("not a target of pods")?;
+    let pods = isolatable(world, &injection.fault.target)?;
     let witness = pods.first().filter(|pod| answers(world, pod));
+
+    let name = format!("chaos-{}-{:x}", world.run_id, injection.fault.seed);
+    let policy = policy(&name, &world.run_id, selector)?;
+    let mut isolation = Isolation { world, name, policy, places: BTreeSet::new(), avoided: Vec::new() };
+
     injection.begin(pods.iter().map(Pod::title).collect());
     let start = world.now();
-    let created = places(&pods).into_iter().try_for_each(|(cluster, namespace)| {
-        tolerate(409, world.apis[cluster].retry(&Request::post(&policies(namespace), &policy)))
-    });
     let mut silent = None;
-    if created.is_ok() {
-        while silent.is_none() && !injection.remaining().is_zero() && world.hold(PROBE_INTERVAL) {
-            silent = witness.filter(|pod| !answers(world, pod) && world.apis[pod.cluster].get(&pod.path()).is_ok());
-        }
-        injection.hold();
-    }
-    for (cluster, namespace) in places(&pods) {
-        tolerate(
-            404,
-            world.apis[cluster].retry(&Request::delete(&format!("{}/{name}", policies(namespace)), &json!({}))),
-        )?;
-    }
-    created?;
+    let held = isolation.cover(&pods).and_then(|()| {
+        injection.hold_verified(PROBE_INTERVAL, || {
+            let mut matching = follow::sampled(world);
+            matching.retain(|pod| matches(selector, &pod.object));
+            injection.add_targets(matching.iter().map(Pod::title));
+            isolation.cover(&matching)?;
+
+            let is_silent = |pod: &&Pod| !answers(world, pod) && world.apis[pod.cluster].get(&pod.path()).is_ok();
+            silent = silent.or_else(|| witness.filter(is_silent));
+            isolation.verify(&matching)
+        })
+    });
+    isolation.remove().and(held)?;
+
     // That the policy exists shows nothing: a network plugin may ignore it.
     let recording = world.recording.lock();
     let loads = recording.loads.iter().zip(&world.scenario.load);

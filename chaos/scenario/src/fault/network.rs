@@ -13,6 +13,7 @@ pub(super) fn impair(injection: &Injection<'_>) -> Result<String> {
         fault.peer.as_ref().map_or_else(|| Ok(testbed.topology.select(|_| true)), |peer| injection.resolve(peer))?;
     peers.retain(|peer| fault.impairs_all_links() || !side.contains(peer));
     let mut impairment = Impairment::default();
+    impairment.ports.clone_from(&fault.ports);
     for (from, to) in
         side.iter().flat_map(|from| peers.iter().map(move |to| (*from, *to))).filter(|(from, to)| from != to)
     {
@@ -27,7 +28,7 @@ pub(super) fn impair(injection: &Injection<'_>) -> Result<String> {
     }
     // The clients are on the larger side of a cut.
     let smaller = if side.len() <= peers.len() { &side } else { &peers };
-    let is_cut = matches!(fault.action, Action::Partition | Action::Cut);
+    let is_cut = matches!(fault.action, Action::Partition | Action::Cut) && fault.ports.is_empty();
     let _avoided: Vec<_> = smaller.iter().filter(|_| is_cut).map(|index| testbed.machines[*index].avoid()).collect();
     injection.begin(testbed.topology.names(&side));
     let id = testbed.router.impair(impairment);

@@ -8,7 +8,8 @@ use quorate_lab::await_until::{await_true, await_until};
 use quorate_reflector::client::{Request, text};
 use serde_json::{Value, json};
 
-use super::{Injection, process};
+use super::follow::{self, Follower};
+use super::{Injection, freeze, process};
 use crate::plan::choose;
 use crate::spec::step::Action;
 use crate::spec::target::Target;
@@ -21,6 +22,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Beyond the pod's grace period.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(60);
 
+#[derive(Clone)]
 pub(crate) struct Pod {
     pub(crate) cluster: usize,
     pub(crate) object: Value,
@@ -35,9 +37,7 @@ pub(crate) fn list(world: &World<'_>, selector: &str) -> Result<Vec<Pod>> {
             pods.extend(objects.into_iter().map(|object| Pod { cluster, object }));
         }
     }
-    pods.retain(|pod| {
-        text(&pod.object, "/status/phase") == "Running" && pod.object["metadata"]["deletionTimestamp"].is_null()
-    });
+    pods.retain(Pod::is_running);
     Ok(pods)
 }
 
@@ -84,9 +84,38 @@ pub(super) fn remove(injection: &Injection<'_>) -> Result<String> {
 }
 
 pub(super) fn pause(injection: &Injection<'_>) -> Result<String> {
-    let (testbed, pods) = (injection.world.testbed()?, begin(injection)?);
-    let processes = pods.iter().map(|pod| pod.processes(testbed)).collect::<Result<Vec<_>>>()?.concat();
-    process::freeze(injection, &processes)
+    let world = injection.world;
+    let testbed = world.testbed()?;
+    let mut follower = Follower::new(injection, &injection.fault.target)?;
+    injection.begin(follower.select(&follow::sampled(world)).into_iter().map(Pod::title).collect());
+
+    freeze::hold(injection, || {
+        let pods = follow::sampled(world);
+        let pods = follower.select(&pods);
+        injection.add_targets(pods.iter().map(|pod| pod.title()));
+
+        let mut processes = processes(testbed, &pods)?;
+        processes.retain(|pid| !is_runtime(*pid));
+        Ok(processes)
+    })
+}
+
+/// runc is in a container's cgroup while it starts a process there. Stopping it would hang the node's runtime.
+fn is_runtime(pid: i32) -> bool {
+    std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|words| words.ends_with(b"runc\0init\0"))
+}
+
+fn processes(testbed: &Testbed, pods: &[&Pod]) -> Result<Vec<i32>> {
+    let is_inside = |pid: &i32| {
+        let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        pods.iter().any(|pod| cgroups.contains(pod.uid()))
+    };
+
+    let mut processes = Vec::new();
+    for node in testbed.topology.select(|machine| pods.iter().any(|pod| machine.name == pod.node())) {
+        processes.extend(testbed.processes(node)?.into_iter().filter(is_inside));
+    }
+    Ok(processes)
 }
 
 impl Pod {
@@ -96,6 +125,10 @@ impl Pod {
 
     pub(crate) fn node(&self) -> &str {
         text(&self.object, "/spec/nodeName")
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        text(&self.object, "/status/phase") == "Running" && self.object["metadata"]["deletionTimestamp"].is_null()
     }
 
     fn uid(&self) -> &str {
@@ -111,14 +144,7 @@ impl Pod {
     }
 
     pub(super) fn processes(&self, testbed: &Testbed) -> Result<Vec<i32>> {
-        let is_inside = |pid: &i32| {
-            std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(self.uid()))
-        };
-        let mut processes = Vec::new();
-        for node in testbed.topology.select(|machine| machine.name == self.node()) {
-            processes.extend(testbed.processes(node)?.into_iter().filter(is_inside));
-        }
-        Ok(processes)
+        processes(testbed, &[self])
     }
 
     /// Stopped processes handle no SIGTERM, and are not restarted before the deletion. An existing cluster's are out of

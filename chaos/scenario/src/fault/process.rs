@@ -6,32 +6,40 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_lab::await_until::await_uninterrupted;
+use quorate_lab::disk::power::{self, Unpowered};
 use quorate_lab::interrupt;
 
-use super::{Injection, drain, lasting_pods, on_each, settle};
+use super::{Injection, VERIFY_PERIOD, drain, freeze, lasting_pods, on_each, settle};
 use crate::spec::step::Action;
-use crate::spec::target::Target;
 use crate::spec::topology::Role;
 use crate::testbed::Testbed;
 
-const SIGNAL_DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const SIGNAL_DEADLINE: Duration = Duration::from_secs(10);
 /// Before a restarted node sends load again: it is Ready a moment before it has its routes to other nodes' pods.
 const NODE_WARM_UP: Duration = Duration::from_secs(1);
 
+/// Fails if a machine of the target is up again.
+type Verify<'a> = &'a dyn Fn() -> Result<()>;
+
 pub(super) fn take_down(injection: &Injection<'_>) -> Result<String> {
     let testbed = injection.world.testbed()?;
-    let mut machines = injection.resolve(&injection.fault.target)?;
+    let target = injection.resolve(&injection.fault.target)?;
+    let mut machines = target.clone();
     // What a parallel fault has taken down is that fault's to bring back.
     machines.retain(|index| !testbed.machines[*index].set_down(true));
     let _avoided: Vec<_> = machines.iter().map(|index| testbed.machines[*index].avoid()).collect();
+    let verify = || match target.iter().find(|index| !testbed.machines[**index].is_down()) {
+        Some(index) => bail!("a parallel fault has brought {} back", testbed.machines[*index].name),
+        None => Ok(()),
+    };
     let outcome = match injection.fault.action {
         _ if machines.is_empty() => bail!("{} is down already", injection.fault.target),
-        Action::Pause => pause(injection, testbed, &machines),
+        Action::Pause => pause(injection, testbed, &machines, &verify),
         action => {
             let evidence = if action == Action::Kill {
-                crash(injection, testbed, &machines)
+                crash(injection, testbed, &machines, &verify)
             } else {
-                stop(injection, testbed, &machines)
+                stop(injection, testbed, &machines, &verify)
             };
             restart(injection, testbed, &machines).and(evidence)
         }
@@ -47,14 +55,19 @@ fn processes(testbed: &Testbed, machines: &[usize]) -> Result<Vec<i32>> {
     Ok(machines.iter().map(|index| testbed.processes(*index)).collect::<Result<Vec<_>>>()?.concat())
 }
 
-/// A member's process dies on a machine that lives on. Anything larger loses power: containers die, and it falls silent.
-fn crash(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<String> {
-    let loses_power = !matches!(injection.fault.target, Target::Leader(_) | Target::Follower(_) | Target::Member(_));
-    let silenced = if loses_power { machines } else { &[] };
+/// A machine that loses power falls silent, its containers die, and its disks keep only what was synced.
+fn crash(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize], verify: Verify<'_>) -> Result<String> {
+    let silenced = if injection.fault.cuts_power() { machines } else { &[] };
     let victims = processes(testbed, machines)?;
     injection.begin(testbed.topology.names(machines));
     on_each(silenced, |index| testbed.machines[*index].set_silent(true))?;
+
+    // Stopped first, so that no process sees its disk fail.
+    signal(&victims, Signal::SIGSTOP);
+    let disks = silenced.iter().flat_map(|index| testbed.machines[*index].disks.volatile());
+    let unpowered: Vec<_> = disks.map(power::cut).collect();
     signal(&victims, Signal::SIGKILL);
+
     let killed = machines.iter().try_for_each(|index| testbed.machines[*index].kill()).and_then(|()| {
         // A process may have forked since it was listed.
         await_uninterrupted("every process to die", SIGNAL_DEADLINE, || {
@@ -63,16 +76,21 @@ fn crash(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Re
             Ok(left.iter().all(|pid| state(*pid).is_none_or(|state| state == 'Z')).then_some(()))
         })
     });
-    injection.hold();
+
+    let dropped = if unpowered.is_empty() { "" } else { "; unsynced writes were dropped" };
+    let restored: Vec<_> = unpowered.into_iter().map(|disk| disk.and_then(Unpowered::restore)).collect();
+    let held = injection.hold_verified(VERIFY_PERIOD, verify);
     on_each(silenced, |index| testbed.machines[*index].set_silent(false))?;
-    killed.map(|()| format!("processes that died of SIGKILL: {}", victims.len()))
+
+    [killed, held].into_iter().chain(restored).collect::<Result<()>>()?;
+    Ok(format!("processes that died of SIGKILL: {}{dropped}", victims.len()))
 }
 
-fn stop(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<String> {
+fn stop(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize], verify: Verify<'_>) -> Result<String> {
     injection.begin(testbed.topology.names(machines));
     let stopped = shut_down(testbed, machines);
-    injection.hold();
-    stopped.map(|()| "exited with status 0 after SIGTERM".to_owned())
+    let held = injection.hold_verified(VERIFY_PERIOD, verify);
+    stopped.and(held).map(|()| "exited with status 0 after SIGTERM".to_owned())
 }
 
 /// Nodes first: they remove their pods through the API.
@@ -105,24 +123,10 @@ fn restart(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> 
     Ok(())
 }
 
-fn pause(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<String> {
+fn pause(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize], verify: Verify<'_>) -> Result<String> {
     let victims = processes(testbed, machines)?;
     injection.begin(testbed.topology.names(machines));
-    freeze(injection, &victims)
-}
-
-/// SIGSTOP, and SIGCONT when the fault ends.
-pub(super) fn freeze(injection: &Injection<'_>, processes: &[i32]) -> Result<String> {
-    signal(processes, Signal::SIGSTOP);
-    let stopped = await_uninterrupted("every process to stop", SIGNAL_DEADLINE, || {
-        // A parent that waits for a stopped child of vfork stays in state D.
-        let states: Vec<char> = processes.iter().filter_map(|pid| state(*pid)).collect();
-        let count = states.iter().filter(|state| **state == 'T').count();
-        Ok((count > 0 && !states.iter().any(|state| matches!(state, 'R' | 'S'))).then_some(count))
-    });
-    injection.hold();
-    signal(processes, Signal::SIGCONT);
-    stopped.map(|count| format!("processes seen stopped by SIGSTOP: {count}"))
+    freeze::hold(injection, || verify().map(|()| victims.clone()))
 }
 
 pub(super) fn signal(processes: &[i32], signal: Signal) {

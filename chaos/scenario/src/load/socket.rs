@@ -1,20 +1,17 @@
 //! HTTP and TCP requests, each on a new connection: from this machine, or from a node with the cluster's DNS.
 
-use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 use http::header;
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
 use kube::client::ConfigExt;
-use nix::sched::{CloneFlags, setns};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use rustls::pki_types::ServerName;
@@ -22,10 +19,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 
+use super::resolver::Resolver;
 use crate::spec::load::{Endpoint, Http, ID};
+use crate::testbed::Machine;
 
-/// Its address in the default service range.
-const CLUSTER_DNS: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 96, 0, 10), 53);
+const DNS_PORT: u16 = 53;
 const MAX_DNS_BYTES: usize = 4096;
 pub(super) const MAX_BODY_BYTES: usize = 8 << 20;
 
@@ -34,18 +32,19 @@ pub(super) struct Client<'a> {
     namespace: &'a str,
     timeout: Duration,
     deadline: Instant,
-    is_on_a_node: bool,
+    /// None for this machine's own.
+    resolver: Option<Resolver>,
 }
 
 impl<'a> Client<'a> {
     pub(super) fn new(namespace: &'a str, timeout: Duration) -> Self {
-        Self { namespace, timeout, deadline: Clock::real().now() + timeout, is_on_a_node: false }
+        Self { namespace, timeout, deadline: Clock::real().now() + timeout, resolver: None }
     }
 
     /// Moves the calling thread into a node's network namespace, for good.
-    pub(super) fn enter(&mut self, network: &Path) -> Result<()> {
-        setns(File::open(network)?, CloneFlags::CLONE_NEWNET)?;
-        self.is_on_a_node = true;
+    pub(super) fn enter(&mut self, node: &Machine) -> Result<()> {
+        node.enter()?;
+        self.resolver = Some(Resolver::of_node(&node.disks.data_dir)?);
         Ok(())
     }
 
@@ -57,25 +56,30 @@ impl<'a> Client<'a> {
         if let Ok(address) = to.host.trim_matches(['[', ']']).parse::<IpAddr>() {
             return Ok((address, to.port).into());
         }
-        if !self.is_on_a_node {
+        let Some(resolver) = &self.resolver else {
             return (to.host.as_str(), to.port).to_socket_addrs()?.next().context("no address");
-        }
-        let name = match to.service(self.namespace) {
-            Some((name, namespace)) => format!("{name}.{namespace}.svc.cluster.local."),
-            None if to.host.split('.').count() == 2 => format!("{}.svc.cluster.local.", to.host),
-            None => format!("{}.", to.host.trim_end_matches('.')),
         };
+
+        let names = resolver.candidates(&to.host, self.namespace);
+        for name in &names {
+            if let Some(address) = self.query(resolver.cluster_dns, name).with_context(|| name.clone())? {
+                return Ok((address, to.port).into());
+            }
+        }
+        bail!("none of these has an address: {}", names.join(", "))
+    }
+
+    fn query(&self, server: IpAddr, name: &str) -> Result<Option<IpAddr>> {
         let mut question = Message::query();
-        question.add_query(Query::query(Name::from_ascii(&name)?, RecordType::A));
+        question.add_query(Query::query(Name::from_ascii(name)?, RecordType::A));
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
         socket.set_read_timeout(Some(self.left()))?;
-        socket.connect(CLUSTER_DNS)?;
+        socket.connect((server, DNS_PORT))?;
         socket.send(&question.to_vec()?)?;
         let mut buffer = [0; MAX_DNS_BYTES];
         let length = socket.recv(&mut buffer).map_err(|error| self.explain(error))?;
         let answers = Message::from_vec(&buffer[..length])?.answers;
-        let address = answers.iter().find_map(|record| record.data.ip_addr());
-        Ok((address.with_context(|| format!("{name} has no address"))?, to.port).into())
+        Ok(answers.iter().find_map(|record| record.data.ip_addr()))
     }
 
     fn explain(&self, error: std::io::Error) -> anyhow::Error {

@@ -15,7 +15,9 @@ const CHARACTER_WIDTH: f64 = 6.6;
 const COLUMN: f64 = 3.0;
 /// In a large cluster, lanes in which nothing happened are left out first.
 const MAX_LANES: usize = 60;
-const STATES: [(State, &str, &str); 7] = [
+/// With more faults, only their numbers are shown.
+const MAX_TITLED_FAULTS: usize = 24;
+const STATES: [(State, &str, &str); 8] = [
     (State::Leader, "leader", "leader"),
     (State::Follower, "follower", "follower"),
     (State::NoLeader, "no-leader", "no quorum"),
@@ -23,6 +25,7 @@ const STATES: [(State, &str, &str); 7] = [
     (State::Ready, "ready", "node Ready"),
     (State::Cordoned, "cordoned", "cordoned"),
     (State::NotReady, "not-ready", "node NotReady"),
+    (State::Killed, "killed", "node killed"),
 ];
 
 struct Timeline<'a> {
@@ -74,27 +77,29 @@ impl Timeline<'_> {
         [position(start, self.span), position(end, self.span)]
     }
 
-    /// Faults that overlap get rows of their own.
+    /// A label that does not fit into its bar stands beside it. Faults that would overlap get rows of their own.
     fn fault_rows(&mut self) {
         self.svg.text("", [0.0, self.y + 12.0], "faults");
         let mut row_ends: Vec<f64> = Vec::new();
         for (index, fault) in self.faults.iter().enumerate() {
-            let row = row_ends.iter().position(|end| *end <= fault.start).unwrap_or(row_ends.len());
-            row_ends.resize(row_ends.len().max(row + 1), 0.0);
-            row_ends[row] = fault.end;
-            let (top, [left, right]) = (self.y + ROW * row as f64, self.between(fault.start, fault.end));
+            let [left, right] = self.between(fault.start, fault.end);
             let title = format!("{} {}", index + 1, fault.title);
-            self.svg.rect(
-                "fault",
-                [left, right],
-                [top, BAR],
-                &format!("{title} ({}): {}", fault.targets.join(", "), fault.evidence),
-            );
-            let fitting =
-                (1..=title.len()).take_while(|count| *count as f64 * CHARACTER_WIDTH + 6.0 < right - left).count();
-            if fitting > 1 {
-                self.svg.text("on-fault", [left + 4.0, top + 12.0], &shorten(&title, fitting));
-            }
+            let text = if self.faults.len() > MAX_TITLED_FAULTS { (index + 1).to_string() } else { title.clone() };
+            let width = text.chars().count() as f64 * CHARACTER_WIDTH + 8.0;
+
+            let text_left =
+                [(width <= right - left, left), (right + width <= RIGHT, right), (left - width >= LEFT, left - width)];
+            let text_left = text_left.into_iter().find_map(|(fits, x)| fits.then_some(x)).unwrap_or(LEFT);
+            let class = if width <= right - left { "on-fault" } else { "" };
+
+            let row = row_ends.iter().position(|end| *end <= left.min(text_left)).unwrap_or(row_ends.len());
+            row_ends.resize(row_ends.len().max(row + 1), 0.0);
+            row_ends[row] = right.max(text_left + width);
+
+            let top = self.y + ROW * row as f64;
+            let tooltip = format!("{title} ({}): {}", fault.targets.join(", "), fault.evidence);
+            self.svg.rect("fault", [left, right], [top, BAR], &tooltip);
+            self.svg.text(class, [text_left + 4.0, top + 12.0], &text);
         }
         self.y += ROW * row_ends.len().max(1) as f64 + 4.0;
     }
@@ -143,7 +148,7 @@ impl Timeline<'_> {
         let (top, bottom) = (self.y + 10.0, self.y + 10.0 + LOAD_HEIGHT);
         let slowest = good_latencies(&load.requests).into_iter().fold(0.01, f64::max);
         self.svg.text("", [0.0, top + 26.0], &label(&load.name));
-        self.svg.text("muted", [0.0, top + 40.0], "latency, errors");
+        self.svg.text("muted", [0.0, top + 40.0], "latency (log scale), errors");
         self.svg.text("muted end", [LEFT - 8.0, top + 8.0], &time(slowest));
         self.svg.text("muted end", [LEFT - 8.0, bottom], &time(FASTEST));
         self.svg.line("grid", &[[LEFT, bottom], [RIGHT, bottom]]);

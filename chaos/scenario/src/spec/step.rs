@@ -23,10 +23,10 @@ const KINDS: [(&str, &[&str]); 29] = [
     ("kill", &["for"]),
     ("stop", &["for"]),
     ("pause", &["for"]),
-    ("partition", &["from", "for"]),
-    ("cut", &["to", "for"]),
-    ("delay", &["by", "jitter", "to", "for"]),
-    ("loss", &["rate", "to", "for"]),
+    ("partition", &["from", "ports", "for"]),
+    ("cut", &["to", "ports", "for"]),
+    ("delay", &["by", "jitter", "to", "ports", "for"]),
+    ("loss", &["rate", "to", "ports", "for"]),
     ("slowDisk", &["by", "for"]),
     ("fullDisk", &["for"]),
     ("clockJump", &["by", "for"]),
@@ -71,6 +71,8 @@ pub(crate) struct Fault {
     pub(crate) target: Target,
     /// The other end of a network fault; by default every other machine.
     pub(crate) peer: Option<Target>,
+    /// Narrows a network fault to packets from or to these.
+    pub(crate) ports: Vec<u16>,
     /// By default a pod's first.
     pub(crate) container: Option<String>,
     /// Zero for a fault that has nothing to heal.
@@ -80,6 +82,13 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
+    /// A member's process dies on a machine that lives on. Anything larger loses power.
+    pub(crate) fn cuts_power(&self) -> bool {
+        let is_member = matches!(self.target, Target::Leader(_) | Target::Follower(_) | Target::Member(_));
+
+        self.action == Action::Kill && !is_member && self.target.selector().is_none()
+    }
+
     /// Delay and loss of `all` have no other side: they apply between any two machines.
     pub(crate) fn impairs_all_links(&self) -> bool {
         matches!((&self.action, &self.target), (Action::Delay { .. } | Action::Loss(_), Target::All))
@@ -223,7 +232,8 @@ fn read_fault(entry: &Entry, fields: Fields<'_>) -> Checked<Fault> {
             .refuse(format!("the other side of pods cannot be {peer}; use pods/SELECTOR, or leave it out"));
     }
     let container = fields.get("container").map(|node| node.name(63)).transpose()?;
-    Ok(Fault { line: entry.line, verb: entry.key.clone(), action, target, peer, container, duration, seed: 0 })
+    let ports = fields.or("ports", Vec::new(), read_ports)?;
+    Ok(Fault { line: entry.line, verb: entry.key.clone(), action, target, peer, ports, container, duration, seed: 0 })
 }
 
 fn read_action(verb: &str, fields: Fields<'_>) -> Checked<Action> {
@@ -263,6 +273,15 @@ fn read_action(verb: &str, fields: Fields<'_>) -> Checked<Action> {
     })
 }
 
+fn read_ports(node: &Node) -> Checked<Vec<u16>> {
+    let port = |item: &Node| Ok(u16::try_from(item.number(1..=u16::MAX.into())?).unwrap_or(u16::MAX));
+
+    match node.list()? {
+        [] => node.refuse("the list is empty; name a port, as in `ports: [5432]`, or remove the key"),
+        items => items.iter().map(port).collect(),
+    }
+}
+
 fn read_bytes(node: &Node) -> Checked<i64> {
     let text = node.text()?.trim();
     let bytes =
@@ -283,6 +302,9 @@ impl fmt::Display for Fault {
             Action::ClockJump { seconds } => write!(out, " by {seconds:+}s")?,
             Action::Stress { cpus, bytes } => write!(out, " with {cpus} busy processes and {} MiB", bytes >> 20)?,
             _ => {}
+        }
+        if !self.ports.is_empty() {
+            write!(out, " on ports {:?}", self.ports)?;
         }
         if let Some(container) = &self.container {
             write!(out, " in {container}")?;

@@ -63,6 +63,7 @@ fn a_bad_fault_is_refused_with_its_line_and_the_next_step() {
         ("{stress: node, cpu: 1, for: 1s}", "3: stress cannot target node"),
         ("{stress: pod/app=web, memory: 256m, for: 1s}", "3: invalid amount \"256m\""),
         ("{loss: leader, rate: 0.5, for: 1s}", "3: invalid percentage \"0.5\""),
+        ("{cut: leader, ports: [], for: 1s}", "3: the list is empty; name a port"),
         ("{partition: all, for: 1s}", "3: `partition all for 1s` leaves no machine on the other side"),
         ("{clockJump: leader, by: 1s, for: 1s}", "3: a jump this small cannot be confirmed"),
         ("upgrade: all", "3: upgrade needs the new binary"),

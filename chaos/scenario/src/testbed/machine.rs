@@ -4,18 +4,19 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
+use nix::sched::{CloneFlags, setns};
 use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_lab::clock::ProcessClock;
-use quorate_lab::disk::Disk;
 use quorate_lab::lab::Lab;
 use quorate_lab::partial::{Injected, PartialFault, Target};
 use quorate_lab::process::{Process, run_words};
 
+use super::disks::Disks;
 use super::{API_PORT, PEER_PORT};
 
 pub(crate) struct Machine {
@@ -24,7 +25,7 @@ pub(crate) struct Machine {
     /// Its network namespace, as a file.
     pub(crate) namespace: PathBuf,
     /// Only machines that a fault needs them for have a disk and a clock of their own.
-    pub(crate) disk: Option<Disk>,
+    pub(crate) disks: Disks,
     pub(crate) clock: Option<ProcessClock>,
     /// Whether its output passes through a pipe that a fault can stall.
     pub(super) pipes_log: bool,
@@ -34,6 +35,9 @@ pub(crate) struct Machine {
     /// With the time of its start.
     process: Mutex<Option<(Process, Timestamp)>>,
     is_down: AtomicBool,
+    is_silent: AtomicBool,
+    /// In seconds.
+    clock_offset: AtomicI64,
     /// How many faults make it a poor place for a client.
     avoided: AtomicUsize,
 }
@@ -52,7 +56,7 @@ impl Machine {
         index: usize,
         name: &str,
         address: Ipv4Addr,
-        disk: Option<Disk>,
+        disks: Disks,
         clock: Option<ProcessClock>,
         binary: &Path,
     ) -> Self {
@@ -60,13 +64,15 @@ impl Machine {
             name: name.to_owned(),
             address,
             namespace: Lab::namespace(index),
-            disk,
+            disks,
             clock,
             pipes_log: false,
             binary: Mutex::new(binary.to_owned()),
             nodes: Mutex::new(vec![name.to_owned()]),
             process: Mutex::new(None),
             is_down: AtomicBool::new(false),
+            is_silent: AtomicBool::new(false),
+            clock_offset: AtomicI64::new(0),
             avoided: AtomicUsize::new(0),
         }
     }
@@ -114,7 +120,7 @@ impl Machine {
         ensure!(process.is_running(), "{} is not running", self.name);
 
         let ports = &[API_PORT, PEER_PORT];
-        fault.inject(Target { process, namespace: &self.namespace, ports, disk: self.disk.as_ref() })
+        fault.inject(Target { process, namespace: &self.namespace, ports, disk: self.disks.data.as_ref() })
     }
 
     /// SIGKILL for `quorate` alone.
@@ -131,9 +137,35 @@ impl Machine {
 
     /// Lets nothing leave the machine, not even the reset that its kernel sends for a dead process.
     pub(crate) fn set_silent(&self, is_silent: bool) -> Result<()> {
-        let namespace = format!("--net={}", self.namespace.display());
+        self.is_silent.store(is_silent, Ordering::SeqCst);
+
         let verb = if is_silent { "add" } else { "delete" };
-        run_words(&["nsenter", &namespace, "ip", "rule", verb, "priority", "1", "blackhole"]).map(drop)
+        self.run(&["ip", "rule", verb, "priority", "1", "blackhole"]).map(drop)
+    }
+
+    /// Whether it is without power.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.is_silent.load(Ordering::SeqCst)
+    }
+
+    /// Runs a command in its network namespace.
+    pub(crate) fn run(&self, words: &[&str]) -> Result<String> {
+        let namespace = format!("--net={}", self.namespace.display());
+        run_words(&[&["nsenter", &namespace], words].concat())
+    }
+
+    /// Moves the calling thread into its network namespace, for good.
+    pub(crate) fn enter(&self) -> Result<()> {
+        Ok(setns(std::fs::File::open(&self.namespace)?, CloneFlags::CLONE_NEWNET)?)
+    }
+
+    pub(crate) fn set_clock_offset(&self, seconds: i64) -> Result<()> {
+        self.clock_offset.store(seconds, Ordering::SeqCst);
+        self.clock.as_ref().context("no clock of its own")?.set(seconds)
+    }
+
+    pub(crate) fn clock_offset(&self) -> i64 {
+        self.clock_offset.load(Ordering::SeqCst)
     }
 
     /// Whether a fault has killed, stopped or paused it.

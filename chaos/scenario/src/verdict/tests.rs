@@ -98,8 +98,29 @@ fn failures_count_for_the_fault_or_the_healing_before_them() {
         |pattern| failover::measure(&recording(pattern)).iter().map(|at| (at.at, at.seconds)).collect::<Vec<_>>();
     assert_eq!(times("x..........."), [(1.0, Some(0.25))]);
     assert_eq!(times("..x......x.."), [(1.0, Some(0.75)), (4.0, Some(1.25))]);
-    assert_eq!(times("..xxxxxxxx.."), [(1.0, Some(4.25)), (4.0, Some(1.25))]);
-    assert_eq!(times("..xxxxxxxxxx"), [(1.0, None), (4.0, None)]);
+    assert_eq!(times("..xxxxxxxx.."), [(1.0, Some(4.25))]);
+    assert_eq!(times("..xxxxxxxxxx"), [(1.0, None)]);
+}
+
+#[test]
+fn parallel_faults_share_one_outage() {
+    let mut recording = recording("..xxxxxxxx..");
+    recording.faults.push(FaultRecord { start: 1.1, end: 4.1, ..recording.faults[0].clone() });
+
+    let found: Vec<_> = failover::measure(&recording).into_iter().map(|at| (at.event, at.seconds)).collect();
+    assert_eq!(found, [("fault 1 (kill leader) and fault 2 (kill leader)".to_owned(), Some(4.25))]);
+}
+
+#[test]
+fn only_a_long_good_stretch_separates_two_outages_of_one_fault() {
+    let times = |good: usize| {
+        let mut recording = recording(&format!("..xx{}x..", ".".repeat(good)));
+        recording.faults[0].end = 70.0;
+        failover::measure(&recording).iter().map(|at| (at.at, at.seconds)).collect::<Vec<_>>()
+    };
+
+    assert_eq!(times(19), [(1.0, Some(11.25))]);
+    assert_eq!(times(20), [(1.0, Some(1.25)), (12.0, Some(0.75))]);
 }
 
 #[test]

@@ -1,81 +1,112 @@
-//! Delays what a pod sends. Not every kernel has netem, so the packets are routed into a TUN device and sent on when due.
+//! Delays the packets that a fault's rules have marked on one node. They wait in a netfilter queue, and go on from where
+//! they were, so NAT and policies work as ever. Not every kernel has netem, or a queue statement for nftables.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddrV4;
-use std::os::fd::AsRawFd;
+mod queue;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, setsockopt, socket, sockopt,
-};
+use anyhow::{Context, Result, ensure};
 use quorate_env::{Clock, Random};
 use quorate_lab::process::run_words;
-use tokio_tun::Tun;
 
-use super::Side;
-use crate::spec::step::{Action, Fault};
-use crate::world::World;
+use self::queue::Queue;
+use super::rules::Rules;
+use crate::testbed::Machine;
 
-const INTERFACE: &str = "eth0";
-const FIRST_TABLE: usize = 1000;
-/// Replies arrive on the pod's interface while the route back leads to the device.
-const PATH_FILTER: &str = "/proc/sys/net/ipv4/conf/all/rp_filter";
-/// More packets wait in the device, which drops them when it is full.
-const MAX_IN_FLIGHT: usize = 20_000;
-const MAX_PACKET_BYTES: usize = 65_536;
 /// How soon the end of the fault is noticed.
 const TICK: Duration = Duration::from_millis(50);
 
-/// In the pod's network namespace. Returns the number of packets.
-pub(super) fn hold(world: &World<'_>, fault: &Fault, side: &Side, id: usize) -> Result<u64> {
-    let (name, table) = (format!("chaos{id}"), (FIRST_TABLE + id).to_string());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let device = runtime.block_on(async { Tun::builder().name(&name).up().build() })?.pop().context("no TUN device")?;
-    let link: serde_json::Value = serde_json::from_str(&run_words(&["ip", "-json", "link", "show", INTERFACE])?)?;
-    run_words(&["ip", "link", "set", &name, "mtu", &link[0]["mtu"].to_string()])?;
-    std::fs::write(PATH_FILTER, "2")?;
-    // The routes go with the device, and a rule without them has no effect.
-    let everything = ["default".to_owned()];
-    for to in if side.peers.is_empty() { &everything[..] } else { &side.peers } {
-        run_words(&["ip", "route", "add", to, "dev", &name, "src", &side.address, "table", &table])?;
-    }
-    run_words(&["ip", "rule", "add", "lookup", &table])?;
-    let count = runtime.block_on(forward(world, fault, &device));
-    run_words(&["ip", "rule", "delete", "lookup", &table])?;
-    count
+/// Ends when it is dropped.
+pub(super) struct Delay {
+    node: String,
+    namespace: PathBuf,
+    programs: &'static [&'static str],
+    rule: String,
+    is_over: Arc<AtomicBool>,
+    thread: Option<JoinHandle<Result<()>>>,
 }
 
-async fn forward(world: &World<'_>, fault: &Fault, device: &Tun) -> Result<u64> {
-    let Action::Delay { by, jitter } = fault.action else { bail!("not a delay") };
-    let raw = socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Raw)?;
-    setsockopt(&raw, sockopt::BindToDevice, &INTERFACE.into())?;
-    let (clock, random, mut buffer) = (Clock::real(), Random::seeded(fault.seed), vec![0; MAX_PACKET_BYTES]);
-    let (ends, mut in_flight, mut count) = (clock.now() + fault.duration, BTreeMap::new(), 0);
-    loop {
-        let is_over = clock.now() >= ends || !world.hold(Duration::ZERO);
-        while let Some(first) =
-            in_flight.first_entry().filter(|first| is_over || *first.key() <= (clock.now(), u64::MAX))
-        {
-            let packet: Vec<u8> = first.remove();
-            let to = SocketAddrV4::new([packet[16], packet[17], packet[18], packet[19]].into(), 0);
-            // A packet that cannot be sent is lost, as on any network.
-            let _lost = sendto(raw.as_raw_fd(), &packet, &SockaddrIn::from(to), MsgFlags::empty());
-        }
-        if is_over {
-            return Ok(count);
-        }
-        let wake = in_flight.first_key_value().map_or(ends, |((due, _), _)| *due).min(clock.now() + TICK);
-        tokio::select! {
-            length = device.recv(&mut buffer), if in_flight.len() < MAX_IN_FLIGHT => {
-                let packet = &buffer[..length?];
-                if packet.len() >= 20 && packet[0] >> 4 == 4 {
-                    let more = Duration::from_nanos(random.below(u64::try_from(jitter.as_nanos())?));
-                    in_flight.insert((clock.now() + by + more, count), packet.to_vec());
-                    count += 1;
-                }
+impl Delay {
+    /// The calling thread must be in the machine's network namespace.
+    pub(super) fn start(machine: &Machine, rules: &Rules<'_>, by: Duration, jitter: Duration) -> Result<Self> {
+        let mark = rules.mark();
+        let queue = Queue::bind(rules.slot, mark).context("a delay of pods needs the kernel's nfnetlink_queue")?;
+
+        let random = Random::seeded(rules.fault.seed);
+        let jitter = u64::try_from(jitter.as_nanos())?;
+        let is_over = Arc::new(AtomicBool::new(false));
+        let seen_over = Arc::clone(&is_over);
+        let work = move || forward(&queue, &seen_over, || by + Duration::from_nanos(random.below(jitter)));
+
+        let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
+        let delay = Self {
+            node: machine.name.clone(),
+            namespace: machine.namespace.clone(),
+            programs: if has_ipv6 { &["iptables", "ip6tables"] } else { &["iptables"] },
+            rule: format!("-m mark --mark {mark}/{mark} -j NFQUEUE --queue-bypass --queue-num {}", rules.slot),
+            is_over,
+            thread: Some(std::thread::spawn(work)),
+        };
+
+        delay.iptables("--append")?;
+        Ok(delay)
+    }
+
+    pub(super) fn verify(&self) -> Result<()> {
+        ensure!(self.thread.as_ref().is_some_and(|thread| !thread.is_finished()), "its queue on {} failed", self.node);
+
+        self.iptables("--check").with_context(|| format!("its rules on {} are gone", self.node))
+    }
+
+    fn iptables(&self, verb: &str) -> Result<()> {
+        let namespace = format!("--net={}", self.namespace.display());
+
+        for program in self.programs {
+            for chain in ["INPUT", "POSTROUTING"] {
+                let mut words = vec!["nsenter", &namespace, program, "--wait", "--table", "mangle", verb, chain];
+                words.extend(self.rule.split(' '));
+                run_words(&words)?;
             }
-            () = clock.sleep_until(wake) => {}
         }
+
+        Ok(())
+    }
+}
+
+impl Drop for Delay {
+    fn drop(&mut self) {
+        // A rule whose queue is closed lets packets pass.
+        let _harmless = self.iptables("--delete");
+
+        self.is_over.store(true, Ordering::SeqCst);
+        let _verified_before = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+/// The kernel bounds the waiting packets. It drops them with the queue, so all are released at the end.
+fn forward(queue: &Queue, is_over: &AtomicBool, delay: impl Fn() -> Duration) -> Result<()> {
+    let clock = Clock::real();
+    let mut waiting = BTreeSet::new();
+    let mut timeout = TICK;
+
+    loop {
+        let is_over = is_over.load(Ordering::SeqCst);
+        let received = queue.receive(timeout)?;
+        waiting.extend(received.map(|packet| (clock.now() + delay(), packet)));
+
+        while let Some(&(_, packet)) = waiting.first().filter(|(due, _)| is_over || *due <= clock.now()) {
+            queue.release(packet)?;
+            waiting.pop_first();
+        }
+        if is_over && received.is_none() {
+            return Ok(());
+        }
+
+        timeout = waiting.first().map_or(TICK, |(due, _)| due.saturating_duration_since(clock.now()).min(TICK));
     }
 }
