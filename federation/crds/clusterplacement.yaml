@@ -309,6 +309,11 @@ spec:
               moveClaims:
                 description: Let workloads with PersistentVolumeClaims move between clusters. Their data does not move.
                 type: boolean
+              reuseClaims:
+                description: >-
+                  With moveClaims, let a workload return to the claims that it left in a cluster, although it has written
+                  elsewhere since. Set it for storage that the clusters share or replicate. Needs feature level 9.
+                type: boolean
               moveTimeout:
                 description: >-
                   How long a reachable cluster keeps its copies for replacements that are not ready, such as 10m. If
@@ -522,6 +527,8 @@ spec:
               message: resources needs namespaces; list cluster-scoped objects in clusterResources
             - rule: "!has(self.divide) || self.strategy == 'Divide'"
               message: divide needs strategy Divide
+            - rule: '!has(self.reuseClaims) || !self.reuseClaims || has(self.moveClaims) && self.moveClaims'
+              message: reuseClaims needs moveClaims
             - rule: '!has(self.allowClusterObjects) || !self.allowClusterObjects || !has(self.clusterResources)'
               message: allowClusterObjects cannot be combined with clusterResources; use two ClusterPlacements
             - rule: '!has(self.minRegions) || !has(self.clusterCount) || self.minRegions <= self.clusterCount'

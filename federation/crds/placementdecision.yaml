@@ -82,6 +82,10 @@ spec:
                 description: The ID of each cluster with data, by which a renamed cluster is recognised.
                 type: object
                 additionalProperties: {type: string}
+              outdated:
+                description: For each workload, the clusters that it has moved out of and that may still have its claims.
+                type: object
+                additionalProperties: {type: array, items: {type: string}}
               orphan: {type: boolean, description: The copies stay when the placement is gone.}
               moving: {type: boolean, description: No cluster gives up replicas until the others are ready.}
               awaitsMoveClaims: {type: boolean, description: The pins were made without moveClaims.}

@@ -9,6 +9,10 @@ use crate::routes::Routes;
 
 /// The feature level of the newest fields of the federation API.
 const FIELDS_LEVEL: u32 = 9;
+/// Ends the description of each of those fields.
+pub(crate) const LEVEL_MARKER: &str = "Needs feature level 9.";
+pub(crate) const LEVEL_REFUSAL: &str =
+    "needs feature level 9; upgrade all members of the hub, then run quorate upgrade --finish";
 
 /// Issues a client certificate of the hub: from a certificate request in PEM, a user and a group.
 pub type Sign = Arc<dyn Fn(&str, &str, &str) -> Result<String, String> + Send + Sync>;

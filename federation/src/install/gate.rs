@@ -9,10 +9,8 @@ use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
 use super::{HUB, until_done};
-use crate::config::Config;
+use crate::config::{Config, LEVEL_MARKER, LEVEL_REFUSAL};
 
-const MARKER: &str = "Needs feature level 9.";
-const REFUSAL: &str = "needs feature level 9; upgrade all members of the hub, then run quorate upgrade --finish";
 const POLL: Duration = Duration::from_millis(100);
 
 /// Installs the hub's definitions for its present feature level, and again when that has risen.
@@ -36,7 +34,7 @@ pub(crate) async fn install(config: &Config, env: &Env, scope: &Scope) {
 }
 
 fn is_marked(schema: &Value) -> bool {
-    schema["description"].as_str().is_some_and(|description| description.trim_end().ends_with(MARKER))
+    schema["description"].as_str().is_some_and(|description| description.trim_end().ends_with(LEVEL_MARKER))
 }
 
 fn gated(yaml: &str) -> Value {
@@ -47,7 +45,7 @@ fn gated(yaml: &str) -> Value {
 
 fn refuse_marked(schema: &mut Value) {
     if is_marked(schema) {
-        schema["x-kubernetes-validations"] = json!([{"rule": "false", "message": REFUSAL}]);
+        schema["x-kubernetes-validations"] = json!([{"rule": "false", "message": LEVEL_REFUSAL}]);
     }
     match schema {
         Value::Object(fields) => fields.values_mut().for_each(refuse_marked),
@@ -64,7 +62,7 @@ mod tests {
     use crate::client::text;
 
     fn accepted(path: String, schema: &Value, fields: &mut BTreeSet<String>) {
-        if schema["x-kubernetes-validations"][0]["message"] == REFUSAL {
+        if schema["x-kubernetes-validations"][0]["message"] == LEVEL_REFUSAL {
             return;
         }
         let properties = schema.get("items").unwrap_or(schema)["properties"].as_object();
@@ -87,6 +85,6 @@ mod tests {
         }
 
         let released: BTreeSet<_> = include_str!("fields-level-8.txt").lines().map(str::to_owned).collect();
-        assert_eq!(fields.symmetric_difference(&released).collect::<Vec<_>>(), [""; 0], "see MARKER");
+        assert_eq!(fields.symmetric_difference(&released).collect::<Vec<_>>(), [""; 0], "see LEVEL_MARKER");
     }
 }

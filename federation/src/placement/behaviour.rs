@@ -30,6 +30,7 @@ pub(crate) struct Behaviour {
     run_in_each_cluster: Vec<Filter>,
     pub rollout: Option<Strategy>,
     pub health_check_exprs: Vec<Arc<HealthRule>>,
+    pub reuse_claims: bool,
     pub image_registries: Vec<registry::Rule>,
 }
 

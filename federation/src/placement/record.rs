@@ -47,6 +47,9 @@ pub(crate) struct Record {
     /// The ID of each cluster that is a home, by which the homes follow a rename.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: BTreeMap<String, String>,
+    /// For each workload, the clusters that it has moved out of and that may still have its claims.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outdated: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// An object that must not start in another cluster without `moveClaims`.
@@ -61,6 +64,8 @@ pub(crate) struct Stateful {
     pub home: Option<Vec<Assignment>>,
     /// It mounts a claim by name, so a home in some of the assigned clusters is no shortfall of the policy.
     pub follows_claim: bool,
+    /// It stays in its home in spite of `moveClaims`, and has a note of its own.
+    pub is_held: bool,
 }
 
 impl Deref for Record {
@@ -93,12 +98,20 @@ impl Record {
     /// The clusters in which this decision has put, or has left, any data.
     pub(crate) fn homes(&self) -> BTreeSet<&String> {
         let objects = self.stateful.iter().chain(self.retained.keys());
-        objects.filter_map(|object| self.home(object)).flatten().map(|assignment| &assignment.name).collect()
+        objects
+            .filter_map(|object| self.home(object))
+            .flatten()
+            .map(|assignment| &assignment.name)
+            .chain(self.outdated.values().flatten())
+            .collect()
     }
 
     /// The clusters in which the namespace is, or may have left something.
     pub(crate) fn footprint(&self) -> impl Iterator<Item = &str> {
-        self.involved().into_iter().chain(self.former.iter().map(String::as_str))
+        let retained = self.retained.values().flatten().map(|home| &home.name);
+        self.involved()
+            .into_iter()
+            .chain(self.former.iter().chain(self.outdated.values().flatten()).chain(retained).map(String::as_str))
     }
 
     /// The same record, with the new name of each cluster that has joined again under another.
@@ -110,6 +123,9 @@ impl Record {
         for home in homes.chain([&mut next.decision.clusters]) {
             let by_name: BTreeMap<_, _> = home.drain(..).map(|it| (rename(&it.name), it)).collect();
             home.extend(by_name.into_iter().map(|(name, it)| Assignment { name, ..it }));
+        }
+        for clusters in next.outdated.values_mut() {
+            *clusters = clusters.iter().map(rename).collect();
         }
         next.identities = self.identities.iter().map(|(name, id)| (rename(name), id.clone())).collect();
         next
@@ -131,9 +147,11 @@ impl Record {
         let (mut inherited, mut immovable) = (self.decision.clone(), Vec::new());
         // An earlier release pinned these in spite of moveClaims, and an upgrade must not set them moving.
         let keeps_old_pins = !self.awaits_move_claims && self.rebalance == policy.rebalance;
+        let mut has_old_pins = false;
         for stateful in objects {
             let is_old_pin = keeps_old_pins && stateful.deletes_claims && self.pinned.contains_key(&stateful.object);
-            if policy.spec.move_claims && !is_old_pin {
+            has_old_pins |= is_old_pin;
+            if policy.spec.move_claims && !is_old_pin && !stateful.is_held {
                 continue;
             }
             let mut home = stateful.home.clone().unwrap_or_default();
@@ -148,9 +166,13 @@ impl Record {
         if decision.divided {
             pin_followers(policy, objects, &mut decision, &mut notes);
         }
+        let only_holds = !has_old_pins && objects.iter().any(|it| it.is_held);
+        if only_holds && let Some(index) = notes.iter().rposition(|note| note.reason == "ClaimsPinned") {
+            notes.remove(index);
+        }
         let keeps_limits = decision.divided && decision.clusters == self.clusters && self.rebalance == policy.rebalance;
         let next = Self {
-            awaits_move_claims: !policy.spec.move_claims && !decision.pinned.is_empty(),
+            awaits_move_claims: (!policy.spec.move_claims || only_holds) && !decision.pinned.is_empty(),
             stateful: objects.iter().filter(|it| !it.is_presumed).map(|it| it.object.clone()).collect(),
             ordinal_blocks: self.ordinal_blocks.clone(),
             limits: if keeps_limits { self.limits.clone() } else { BTreeMap::new() },
@@ -178,6 +200,8 @@ impl Record {
                 next.retained.insert(object.clone(), home.to_vec());
             }
         }
+        let outdated = self.outdated.iter().filter(|(object, _)| next.home(object).is_some());
+        next.outdated = outdated.map(|(object, clusters)| (object.clone(), clusters.clone())).collect();
         next
     }
 

@@ -172,6 +172,10 @@ pub(super) async fn follow(link: &Link) {
 
 fn see(link: &Link, claims: &mut Claims, claim: &Value, exists: bool) {
     claims.see(claim, exists);
+    // A decision may wait for this deletion, although it has no copy here.
+    if !exists {
+        link.hub.mark(|dirty| dirty.site(&text(claim, "/metadata/namespace").into(), &link.name));
+    }
     link.inspect.notify_one();
 }
 

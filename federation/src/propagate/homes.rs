@@ -3,6 +3,9 @@
 //! The result becomes the pins of the stored decision, so it holds while a cluster is unreachable and under the next
 //! leader. A workload whose data cannot be located is blocked: it gets no new copy, and its copies stay as they are.
 
+mod elsewhere;
+mod outdated;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -10,7 +13,7 @@ use super::claims::{BoundClaims, is_claim_of};
 use super::kinds::ObjectKey;
 use super::link::Lookup;
 use super::template::Template;
-use super::{shares, usage};
+use super::usage;
 use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{Assignment, Decision};
@@ -29,6 +32,10 @@ pub(super) struct Site {
     pub is_adoptable: bool,
     pub is_reachable: bool,
     pub objects: BTreeMap<ObjectKey, Lookup>,
+    /// The workloads whose copies have not been stopped.
+    pub running: BTreeSet<ObjectKey>,
+    /// The hub has never reached it.
+    pub is_new: bool,
 }
 
 /// One policy in one namespace.
@@ -38,18 +45,44 @@ pub(super) struct Situation<'a> {
     pub previous: &'a Record,
     /// The next record, as it would be without this review.
     pub next: &'a Record,
+    /// The stored decisions of all policies in the namespace.
+    pub records: &'a [&'a Record],
     pub sites: &'a BTreeMap<String, Site>,
+    /// Under `adopt`, the members that are only searched for data.
+    pub unselected: &'a BTreeMap<String, Site>,
+    /// Users can set `reuseClaims`, and every leader honours [`Record::outdated`].
+    pub is_upgraded: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Review {
     pub blocked: BTreeMap<ObjectKey, Note>,
+    /// Why workloads do not move in spite of `moveClaims`.
+    pub held: Vec<Note>,
     /// By cluster, the objects that [`Site::objects`] must have.
     pub lookups: BTreeMap<String, BTreeSet<ObjectKey>>,
 }
 
 fn mounts(template: &Template) -> impl Iterator<Item = &str> {
     usage::mounted_claims(&template.kind.id, &template.body)
+}
+
+fn uses(template: &Template, claim: &str) -> bool {
+    let has_own = template.kind.definition.is_some() || !template.body["spec"]["volumeClaimTemplates"].is_null();
+    mounts(template).any(|mounted| mounted == claim) || has_own && is_claim_of(claim, &template.key.name)
+}
+
+/// The clusters of a home that get pods under the record's strategy, or all of them if none does.
+fn running_in(template: &Template, home: &[Assignment], record: &Record) -> Clusters {
+    let decision = Decision {
+        clusters: home.to_vec(),
+        divided: record.divided,
+        added: record.added.clone(),
+        ..Decision::default()
+    };
+    let shares = template.shares(&decision).into_iter().filter(|(_, replicas)| *replicas != Some(0));
+    let running: Clusters = shares.map(|(cluster, _)| cluster.to_owned()).collect();
+    if running.is_empty() { names(home) } else { running }
 }
 
 fn names(home: &[Assignment]) -> Clusters {
@@ -63,10 +96,15 @@ pub(super) fn concerns(template: &Template, policy: &Policy) -> bool {
 }
 
 /// A lost cluster that the namespace has failed over from, or that is drained, is not waited for.
+pub(super) fn is_given_up(record: &Record, cluster: &Candidate) -> bool {
+    !cluster.is_reachable() && (cluster.is_drained() || record.displaced.contains(&cluster.name))
+}
+
 pub(super) fn is_adoptable(policy: &Policy, record: &Record, cluster: &Candidate) -> bool {
-    let is_given_up = !cluster.is_reachable() && (cluster.is_drained() || record.displaced.contains(&cluster.name));
     let is_allowed = policy.spec.selects(cluster) && policy.spec.tolerates_own_taints(cluster);
-    policy.spec.adopt && (is_allowed || record.involved().contains(cluster.name.as_str())) && !is_given_up
+    policy.spec.adopt
+        && (is_allowed || record.involved().contains(cluster.name.as_str()))
+        && !is_given_up(record, cluster)
 }
 
 fn unknown(template: &Template, cluster: &str, cause: &str) -> Note {
@@ -88,13 +126,28 @@ impl Situation<'_> {
 
         let mut review = Review::default();
         let mut users = BTreeMap::new();
+        let mut held = BTreeMap::new();
         let mut objects: BTreeMap<_, _> = stateful.drain(..).map(|it| (it.object.clone(), it)).collect();
         for template in &templates {
             let object = template.key.to_string();
             let inherited = objects.get(&object).and_then(|it| it.home.clone());
             let placed = inherited.as_deref().or(self.previous.placed(&object));
+            let mut is_held = false;
             let home = if self.policy.spec.move_claims {
-                Ok(self.follow_move(template, &mut users))
+                let followed = self.follow_move(template, &users);
+                let wanted = followed.as_deref().unwrap_or(&self.next.clusters);
+                let kept = self.follow_held(template, &held).or_else(|| {
+                    let (home, note) = self.avoid_outdated(template, placed?, wanted)?;
+                    self.register(template, &home, &mut held);
+                    review.held.push(note);
+                    Some(home)
+                });
+
+                is_held = kept.is_some();
+                if !self.runs_everywhere(template) {
+                    self.register(template, kept.as_deref().unwrap_or(wanted), &mut users);
+                }
+                Ok(kept.or(followed))
             } else {
                 self.stay(template, placed, &mut users, &mut review)
             };
@@ -111,7 +164,7 @@ impl Situation<'_> {
                 let deletes_claims = template.holds_data();
                 objects.insert(
                     object.clone(),
-                    Stateful { object, deletes_claims, is_presumed: false, home, follows_claim },
+                    Stateful { object, deletes_claims, is_presumed: false, home, follows_claim, is_held },
                 );
             }
         }
@@ -129,6 +182,9 @@ impl Situation<'_> {
         review: &mut Review,
     ) -> Result<Option<Vec<Assignment>>, Note> {
         let adopted = self.adopted_home(template, placed.is_some(), review)?;
+        if placed.is_none() && !mounts(template).any(|claim| users.contains_key(claim)) {
+            self.refuse_data_elsewhere(template, review)?;
+        }
         if mounts(template).next().is_none() || self.runs_everywhere(template) {
             return Ok(adopted);
         }
@@ -143,11 +199,7 @@ impl Situation<'_> {
     }
 
     /// With `moveClaims`, the first user of a claim is divided freely, and the others run beside it.
-    fn follow_move<'t>(
-        &self,
-        template: &'t Template,
-        users: &mut BTreeMap<&'t str, Clusters>,
-    ) -> Option<Vec<Assignment>> {
+    fn follow_move(&self, template: &Template, users: &BTreeMap<&str, Clusters>) -> Option<Vec<Assignment>> {
         if !self.next.divided || self.runs_everywhere(template) {
             return None;
         }
@@ -158,9 +210,7 @@ impl Situation<'_> {
         let mut clusters = used.or_else(bound).unwrap_or_default();
         clusters.retain(|cluster| self.next.assigns(cluster));
 
-        let home = (!clusters.is_empty() && !template.holds_data()).then(|| self.assignments(&clusters));
-        self.register(template, home.as_ref().unwrap_or(&self.next.clusters), users);
-        home
+        (!clusters.is_empty() && !template.holds_data()).then(|| self.assignments(&clusters))
     }
 
     /// Where the object runs with data, if one of those is a member's own. The weights keep every replica in place.
@@ -196,7 +246,7 @@ impl Situation<'_> {
         if let Some(note) = obstacle {
             return Err(note);
         }
-        if !has_foreign {
+        if !has_foreign || quorate_env::bugs::happens("adoption-ignores-data") {
             return Ok(None);
         }
 
@@ -287,7 +337,9 @@ impl Situation<'_> {
         let mut ranked: BTreeMap<_, Clusters> = BTreeMap::new();
         for cluster in self.sites.keys() {
             if let Some(is_copy) = self.bound(cluster).and_then(|bound| bound.get(claim)) {
-                ranked.entry((self.previous.former.contains(cluster), *is_copy)).or_default().insert(cluster.clone());
+                let is_left =
+                    self.previous.outdated.values().chain([&self.previous.former]).any(|it| it.contains(cluster));
+                ranked.entry((is_left, *is_copy)).or_default().insert(cluster.clone());
             }
         }
         ranked.into_values().next()
@@ -309,17 +361,8 @@ impl Situation<'_> {
         clusters.iter().map(assign).collect()
     }
 
-    /// The clusters of a home that get pods, or all of them if none does.
     fn running(&self, template: &Template, home: &[Assignment]) -> Clusters {
-        let decision = Decision {
-            clusters: home.to_vec(),
-            divided: self.next.divided,
-            added: self.next.added.clone(),
-            ..Decision::default()
-        };
-        let shares = template.shares(&decision).into_iter().filter(|(_, replicas)| *replicas != Some(0));
-        let running: Clusters = shares.map(|(cluster, _)| cluster.to_owned()).collect();
-        if running.is_empty() { names(home) } else { running }
+        running_in(template, home, self.next)
     }
 
     fn register<'t>(&self, template: &'t Template, home: &[Assignment], users: &mut BTreeMap<&'t str, Clusters>) {
@@ -327,41 +370,6 @@ impl Situation<'_> {
         for claim in mounts(template).filter(|_| !is_undecided) {
             users.entry(claim).or_insert_with(|| self.running(template, home));
         }
-    }
-
-    /// Warnings about the claims that an earlier move left behind, and that a workload returns to under `record`.
-    pub(super) fn outdated(&self, templates: &[Arc<Template>], record: &Record) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for template in templates.iter().filter(|it| !it.finished && self.previous.home(&it.key.to_string()).is_some())
-        {
-            let clusters = |record: &Record| -> Clusters {
-                let shares = shares::of(template, record, self.behaviour).into_iter();
-                shares.filter(|(_, replicas)| *replicas != Some(0)).map(|(cluster, _)| cluster.to_owned()).collect()
-            };
-            let before = self
-                .previous
-                .retained
-                .get(&template.key.to_string())
-                .map_or_else(|| clusters(self.previous), |home| names(home));
-
-            for cluster in clusters(record).difference(&before).filter(|_| record.clusters != self.previous.clusters) {
-                let is_own =
-                    |claim: &&String| mounts(template).any(|it| it == *claim) || is_claim_of(claim, &template.key.name);
-                let claims = match self.bound(cluster) {
-                    Some(bound) => listed(bound.keys().filter(is_own), ", "),
-                    None if self.previous.former.contains(cluster) => "any claim that it left".to_owned(),
-                    None => continue,
-                };
-                if !claims.is_empty() {
-                    warnings.push(format!(
-                        "{} reuses {claims} in {cluster}, which lacks what was written in {}; restore or delete that claim",
-                        template.key,
-                        listed(&before, ", ")
-                    ));
-                }
-            }
-        }
-        warnings
     }
 }
 

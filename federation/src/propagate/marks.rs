@@ -100,6 +100,11 @@ impl Marks {
         }
     }
 
+    /// Whether its pods run without anything being started for it. Those of a fenced copy need a Lease.
+    pub(super) fn is_running(&self) -> bool {
+        !self.is_idle && !self.is_fenced
+    }
+
     /// `adopts` is the Placement's `adopt`.
     pub(super) fn is_adopted(&self, adopts: bool) -> bool {
         self.origin == Origin::Adopted || self.origin == Origin::Unknown && adopts

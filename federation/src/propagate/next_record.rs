@@ -13,6 +13,9 @@ use crate::placement::fleet::Fleet;
 use crate::placement::policy::Policy;
 use crate::placement::record::{Record, Stateful};
 
+/// The most held workloads that one decision explains.
+const HELD_NOTES_MAX: usize = 8;
+
 pub(super) struct Inputs<'a> {
     pub policy: &'a Policy,
     pub behaviour: &'a Behaviour,
@@ -27,6 +30,8 @@ pub(super) struct Inputs<'a> {
     pub templates: &'a [Arc<Template>],
     /// Every member that may have their data.
     pub sites: BTreeMap<String, Site>,
+    /// Every leader of the hub knows the fields of this release.
+    pub is_upgraded: bool,
 }
 
 pub(super) struct Outcome {
@@ -38,7 +43,7 @@ pub(super) struct Outcome {
 
 impl Inputs<'_> {
     pub(super) fn decide(mut self) -> Outcome {
-        let Self { policy, behaviour, previous, templates, .. } = self;
+        let Self { policy, behaviour, previous, templates, is_upgraded, .. } = self;
         let (next, notes) = self.advance();
         if templates.is_empty() {
             return Outcome { record: next, notes, review: Review::default(), warnings: Vec::new() };
@@ -46,15 +51,31 @@ impl Inputs<'_> {
 
         let known: BTreeSet<_> = self.records.iter().copied().chain([&next]).flat_map(Record::footprint).collect();
         let mut sites = std::mem::take(&mut self.sites);
+        let mut unselected = BTreeMap::new();
         sites.retain(|name, site| {
-            site.is_adoptable = self.fleet.clusters.get(name).is_some_and(|it| homes::is_adoptable(policy, &next, it));
+            let Some(cluster) = self.fleet.clusters.get(name) else { return false };
+            site.is_adoptable = homes::is_adoptable(policy, &next, cluster);
+            if policy.spec.adopt && !site.is_adoptable && !site.is_new && !homes::is_given_up(&next, cluster) {
+                unselected.insert(name.clone(), site.clone());
+            }
             site.is_adoptable || known.contains(name.as_str())
         });
 
-        let situation = Situation { policy, behaviour, previous, next: &next, sites: &sites };
-        let review = situation.review(templates.to_vec(), &mut self.stateful);
-        let (record, notes) = self.advance();
-        let warnings = situation.outdated(templates, &record);
+        let situation = Situation {
+            policy,
+            behaviour,
+            previous,
+            next: &next,
+            records: &self.records,
+            sites: &sites,
+            unselected: &unselected,
+            is_upgraded,
+        };
+        let mut review = situation.review(templates.to_vec(), &mut self.stateful);
+        let (mut record, mut notes) = self.advance();
+        situation.record_outdated(templates, &mut record);
+        let warnings = situation.reuse_warnings(templates, &record);
+        notes.extend(review.held.drain(..).take(HELD_NOTES_MAX));
 
         Outcome { record, notes, review, warnings }
     }

@@ -20,6 +20,7 @@ use super::worker::scale_target;
 use super::{marks, next_record, release, shares};
 use crate::client::{Client, Error, Request, text};
 use crate::cluster::{CLUSTERS, ClusterInfo, Taint, TaintEffect};
+use crate::config::{LEVEL_MARKER, LEVEL_REFUSAL};
 use crate::object;
 use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decision::Decision;
@@ -46,7 +47,10 @@ struct World {
     fleet: Fleet,
     /// The clusters without a ready node.
     idle: BTreeSet<String>,
+    /// The clusters that the hub has never reached.
+    unidentified: BTreeSet<String>,
     records: Vec<Record>,
+    is_upgraded: bool,
 }
 
 /// One policy in one namespace.
@@ -135,6 +139,8 @@ impl World {
             clusters.iter().filter_map(|it| object::whole::<ClusterInfo>(it).ok()).filter(|it| !it.is_leaving());
         let clusters: Vec<ClusterInfo> = clusters.collect();
         let idle = clusters.iter().filter(|it| it.lacks_ready_nodes()).map(|it| it.name().to_owned()).collect();
+        let unidentified =
+            clusters.iter().filter(|it| it.status.cluster_id.is_empty()).map(|it| it.name().to_owned()).collect();
         let candidates = clusters.into_iter().map(|cluster| {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
             Candidate::of(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
@@ -142,7 +148,10 @@ impl World {
         let fleet = Fleet::new(candidates.collect(), false);
         let records = hub.list(&DECISIONS, "", "").await?.items;
         let records = records.iter().filter_map(|stored| object::spec(stored).ok()).collect();
-        Ok(Self { after: before.clone(), before, fleet, idle, records })
+        let definition = hub.get(&DEFINITIONS.path("", "placements.federation.quorate.io")).await?.unwrap_or_default();
+        let definition = definition["spec"].to_string();
+        let is_upgraded = definition.contains(LEVEL_MARKER) && !definition.contains(LEVEL_REFUSAL);
+        Ok(Self { after: before.clone(), before, fleet, idle, unidentified, records, is_upgraded })
     }
 
     async fn compare(&self, hub: &Client, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
@@ -165,24 +174,21 @@ impl World {
         notes: &mut Vec<String>,
     ) -> Existing {
         let units = self.units(&self.after, namespace, templates);
-        let uses_claims = templates.iter().any(|template| template.uses_claims());
+        let with_claims: Vec<_> = templates.iter().filter(|template| template.uses_claims()).cloned().collect();
+        let is_adopting = units.iter().any(|unit| unit.policy.spec.adopt);
 
         let mut existing = Existing::default();
         for (name, cluster) in self.fleet.clusters.iter().filter(|_| !namespace.is_empty()) {
-            let is_adopting = units.iter().any(|unit| homes::is_adoptable(&unit.policy, &unit.record, cluster));
-            let may_use = |unit: &Unit| {
-                unit.policy.spec.selects(cluster)
-                    || unit.record.involved().contains(name.as_str())
-                    || unit.record.former.contains(name)
-            };
-            if !(is_adopting || uses_claims && units.iter().any(may_use)) {
+            let may_use =
+                |unit: &Unit| unit.policy.spec.selects(cluster) || unit.record.footprint().any(|it| it == name);
+            if !is_adopting && (with_claims.is_empty() || !units.iter().any(may_use)) {
                 continue;
             }
 
-            existing.sites.insert(name.clone(), Site::default());
-            let adopted = if is_adopting { templates } else { &[] };
+            existing.sites.insert(name.clone(), Site { is_new: self.unidentified.contains(name), ..Site::default() });
+            let wanted = if is_adopting { templates } else { &with_claims };
             if cluster.is_reachable()
-                && let Err(error) = existing.read(&member_client(hub, name), name, namespace, adopted).await
+                && let Err(error) = existing.read(&member_client(hub, name), name, namespace, wanted).await
             {
                 notes.push(format!("namespace {namespace}: what exists in {name} is not considered: {error}"));
             }
@@ -293,6 +299,7 @@ impl World {
                 deletes_claims: template.holds_data(),
                 is_presumed: false,
                 follows_claim: false,
+                is_held: false,
                 object,
             })
         });
@@ -307,6 +314,7 @@ impl World {
             serving: Some(&serving),
             stateful: stateful.collect(),
             templates: &reviewed,
+            is_upgraded: self.is_upgraded,
             sites: existing.sites.clone(),
         };
 
@@ -386,10 +394,12 @@ fn changes(
     maker: Option<&Unit>,
     existing: &Existing,
 ) -> Vec<(String, &'static str, String)> {
-    if new.is_some_and(|unit| {
-        unit.policy.invalid.is_some() || unit.record.clusters.is_empty() || unit.blocked.contains(&template.key)
-    }) {
+    if new.is_some_and(|unit| unit.policy.invalid.is_some() || unit.record.clusters.is_empty()) {
         return Vec::new();
+    }
+    if new.is_some_and(|unit| unit.blocked.contains(&template.key)) {
+        let clusters = existing.foreign.get(&template.key).into_iter().flat_map(BTreeMap::keys);
+        return clusters.map(|cluster| (cluster.clone(), "keep", "stays with its volumes".to_owned())).collect();
     }
     let (before, after, object) = (shares(template, old), shares(template, new), template.key.to_string());
     let is_owner = old.is_some_and(|unit| unit.record.owners.contains(&object));

@@ -86,7 +86,10 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
         let (mut waiting, mut stuck, mut causes, mut warnings) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for decision in Stored::read_all(&hub).await? {
             let Stored { spec, status, .. } = &decision;
-            let obstacle = status.notes.iter().find(|note| matches!(&*note.reason, "NoCluster" | "ClaimsPinned"));
+            let obstacle = status
+                .notes
+                .iter()
+                .find(|note| matches!(&*note.reason, "NoCluster" | "ClaimsPinned" | "OutdatedClaim"));
             let is_clean = decision.is_reported()
                 && status.clusters.iter().all(|row| row.cluster != name || row.state <= State::Applied);
             let still_runs = |message: &str| message.split([' ', ',']).any(|word| word == name);

@@ -63,6 +63,9 @@ pub(crate) struct Place {
     /// Let workloads with PersistentVolumeClaims move. Their data does not move.
     #[arg(long)]
     move_claims: bool,
+    /// Let them return to the claims that they left in a cluster, which lack what was written elsewhere since.
+    #[arg(long, requires = "move_claims")]
+    reuse_claims: bool,
     /// Take over objects of the same name that already exist in a member cluster.
     #[arg(long)]
     adopt: bool,
@@ -122,7 +125,8 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
             spec[field] = json!(value);
         }
     }
-    for (field, _) in [("adopt", flags.adopt), ("moveClaims", flags.move_claims)].iter().filter(|(_, set)| *set) {
+    let switches = [("adopt", flags.adopt), ("moveClaims", flags.move_claims), ("reuseClaims", flags.reuse_claims)];
+    for (field, _) in switches.iter().filter(|(_, set)| *set) {
         spec[field] = json!(true);
     }
     if let Some(is_allowed) = flags.allow_cluster_objects {

@@ -75,6 +75,7 @@ impl Inputs {
                     is_presumed,
                     home,
                     follows_claim: false,
+                    is_held: false,
                 });
             }
         }

@@ -12,6 +12,7 @@ use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::homes::{self, Review, Site};
 use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::link::Want;
 use crate::propagate::template::Template;
 use crate::propagate::{lookup, shares};
 
@@ -49,8 +50,13 @@ impl Peer {
 
         let mut objects: BTreeMap<_, _> =
             within(&copies.lookups, namespace).map(|(key, found)| (key.clone(), found.clone())).collect();
+        let mut running = BTreeSet::new();
         for Template { key, kind, .. } in templates.iter().map(Arc::as_ref) {
-            if let Some(copy) = copies.entries.get(key).and_then(|entry| entry.copy.as_ref()) {
+            if let Some(entry) = copies.entries.get(key)
+                && let Some(copy) = &entry.copy
+            {
+                let is_leaving = copy.terminating || matches!(entry.want, Want::Leave(_));
+                running.extend((copy.marks.is_running() && !is_leaving).then(|| key.clone()));
                 objects.insert(key.clone(), lookup::classify(kind, key, copy, &holdings, false));
             }
         }
@@ -60,6 +66,8 @@ impl Peer {
             is_adoptable: false,
             is_reachable: self.member.reach != Reach::Unreachable,
             objects,
+            running,
+            is_new: self.id().is_empty() && !self.member.is_reachable(),
         }
     }
 }

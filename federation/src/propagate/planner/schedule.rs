@@ -120,6 +120,7 @@ impl Inputs {
             serving: counts_nodes(namespace, unit).then_some(&self.fleets.serving),
             stateful,
             templates: &templates,
+            is_upgraded: self.is_upgraded,
             sites: self.existing(namespace, &templates),
         };
 

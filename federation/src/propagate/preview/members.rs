@@ -20,29 +20,29 @@ pub(super) struct Existing {
 }
 
 impl Existing {
-    /// `adopted` are the templates whose namesakes in this member would be taken over.
+    /// Reads the member's claims, and its namesakes of these templates.
     pub(super) async fn read(
         &mut self,
         rest: &Client,
         cluster: &str,
         namespace: &str,
-        adopted: &[Arc<Template>],
+        templates: &[Arc<Template>],
     ) -> Result<(), Error> {
         let site = self.sites.entry(cluster.to_owned()).or_default();
         let claims = rest.list(&CLAIMS, namespace, "").await?.items;
         let bound = claims.iter().filter_map(|it| Some((text(it, "/metadata/name").to_owned(), claims::binding(it)?)));
         site.bound = Some(bound.collect());
         site.is_reachable = true;
-        if adopted.is_empty() {
-            return Ok(());
-        }
 
-        let catalog: Catalog = adopted.iter().map(|it| (Arc::clone(&it.kind.id), Arc::clone(&it.kind))).collect();
+        let catalog: Catalog = templates.iter().map(|it| (Arc::clone(&it.kind.id), Arc::clone(&it.kind))).collect();
         let holdings = Box::pin(claims::read(&Member { rest, catalog: &catalog }, namespace)).await?;
-        for template in adopted {
+        for template in templates {
             let Template { key, kind, .. } = &**template;
             let Some(live) = rest.get(&kind.path(key)).await? else {
                 site.objects.insert(key.clone(), Lookup::NoData);
+                if key.is_namespace() {
+                    break;
+                }
                 continue;
             };
 
@@ -51,6 +51,8 @@ impl Existing {
             site.objects.insert(key.clone(), lookup::classify(kind, key, &object, &holdings, is_foreign));
             if is_foreign {
                 self.foreign.entry(key.clone()).or_default().insert(cluster.to_owned(), object.replicas);
+            } else if object.marks.is_running() && !object.terminating {
+                site.running.insert(key.clone());
             }
         }
         Ok(())

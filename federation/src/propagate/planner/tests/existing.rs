@@ -188,21 +188,131 @@ async fn another_cluster_of_the_same_name_gets_a_database_only_with_move_claims(
     assert_eq!(lab.copies("statefulsets", "db"), [Some(1), None]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_move_back_names_the_outdated_claim() {
+fn moving_to(cluster: &str) -> Value {
+    with(only(cluster), "moveClaims", json!(true))
+}
+
+/// A StatefulSet `db` and a Deployment `web` that have claims in `eu`, and new ones in `us`, where they are not ready.
+async fn moving() -> Lab {
     let mut lab = Lab::new();
     create(&lab.hub, "StatefulSet", "db", stateful_set(1, "Retain"));
-    for cluster in ["eu", "us", "eu"] {
-        lab.place("shop", with(only(cluster), "moveClaims", json!(true))).await;
-        bind(&lab.eu, "data-db-0");
+    create(&lab.hub, "Deployment", "web", with(mounting(&["data"]), "replicas", json!(1)));
+    for (cluster, member) in [("eu", lab.eu.clone()), ("us", lab.us.clone())] {
+        // Claims that are prepared for a first move are not outdated.
+        bind(&member, "data-db-0");
+        bind(&member, "data");
+        lab.place("shop", moving_to(cluster)).await;
     }
+    lab
+}
 
-    let history = lab.hub.history();
-    let warnings = history.iter().filter(|(_, event)| event["reason"] == "OutdatedClaim");
+async fn moved() -> Lab {
+    let mut lab = moving().await;
+    make_ready(&lab.us, "statefulsets", "db");
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(pods_in_eu(&lab), [0, 0]);
+    lab
+}
+
+fn pods_in_eu(lab: &Lab) -> [u64; 2] {
+    [("statefulsets", "db"), ("deployments", "web")].map(|(plural, name)| lab.copies(plural, name)[0].unwrap_or(0))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_workload_returns_to_an_outdated_claim_only_if_the_user_allows_it() {
+    let mut lab = moved().await;
+    lab.place("shop", moving_to("eu")).await;
+    assert_eq!(lab.reasons("shop"), ["OutdatedClaim"; 2]);
     assert_eq!(
-        warnings.map(|(_, event)| text(event, "/message")).collect::<Vec<_>>(),
-        [
-            "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; restore or delete that claim"
-        ]
+        text(&lab.report("shop"), "/notes/1/message"),
+        "statefulset.apps/db does not return to eu, where data-db-0 lacks what was written in us; delete that claim to \
+         start empty, or set spec.reuseClaims"
     );
+
+    lab.depose();
+    assert_eq!(back_up(&mut lab).await, [0, 6]);
+    assert_eq!(pods_in_eu(&lab), [0, 0]);
+
+    lab.eu.set(CLAIMS, "shop", "data", None);
+    lab.settle().await;
+    assert_eq!(pods_in_eu(&lab), [0, 1]);
+    lab.place("shop", with(moving_to("eu"), "reuseClaims", json!(true))).await;
+    assert_eq!(pods_in_eu(&lab), [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_stays_outdated_through_a_division_a_failover_a_rename_and_another_placement() {
+    let mut lab = moved().await;
+    create(&lab.hub, "StatefulSet", "db", json!({"replicas": 4}));
+    lab.place("shop", json!({"strategy": "Divide", "moveClaims": true, "failover": {}})).await;
+    assert_eq!(lab.copies("statefulsets", "db"), [Some(0), Some(4)]);
+
+    lab.lost.insert("us");
+    lab.settle().await;
+    assert_eq!(pods_in_eu(&lab), [0, 0]);
+
+    lab.lost.clear();
+    lab.rejoin();
+    lab.names = ["paris", "us"];
+    lab.place("shop", moving_to("paris")).await;
+    assert_eq!(pods_in_eu(&lab), [0, 0]);
+
+    lab.place("next", with(moving_to("paris"), "priority", json!(1))).await;
+    assert_eq!(pods_in_eu(&lab), [0, 0]);
+    assert_eq!(lab.reasons("next"), ["OutdatedClaim"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_can_be_reversed_while_the_old_copy_runs() {
+    let mut lab = moving().await;
+    lab.place("shop", moving_to("eu")).await;
+    assert_eq!(lab.reasons("shop"), [""; 0]);
+    assert_eq!(lab.report("shop")["assigned"], "eu");
+}
+
+#[tokio::test(start_paused = true)]
+async fn below_level_9_a_move_back_only_names_the_outdated_claim() {
+    let mut lab = moved().await;
+    lab.is_upgraded = false;
+    lab.hub.set("deployments", "shop", "web", None);
+    lab.place("shop", moving_to("eu")).await;
+
+    assert_eq!(pods_in_eu(&lab), [1, 0]);
+    assert_eq!(
+        lab.events("OutdatedClaim").last().unwrap(),
+        "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; restore or delete that claim"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_starts_empty_while_its_data_is_in_a_cluster_that_is_not_selected() {
+    let mut lab = Lab::new();
+    for server in [&lab.eu, &lab.hub] {
+        create(server, "StatefulSet", "db", stateful_set(1, "Retain"));
+        create(server, "Database", "orders", json!({}));
+    }
+    create(&lab.hub, "Deployment", "web", with(mounting(&["data"]), "replicas", json!(1)));
+    create(&lab.hub, "Database", "new", json!({}));
+    create_owned(&lab.eu, CLAIMS, "volume", "databases", "orders");
+    for claim in ["volume", "data-db-0", "data"] {
+        bind(&lab.eu, claim);
+    }
+    let writes = lab.eu.history().len();
+
+    lab.lost.insert("eu");
+    lab.place("shop", with(only("us"), "adopt", json!(true))).await;
+    assert_eq!(lab.reasons("shop"), ["ClaimsUnknown"; 4]);
+
+    lab.lost.clear();
+    lab.settle().await;
+    assert_eq!(lab.reasons("shop")[..3], ["ClaimsElsewhere"; 3]);
+    assert_eq!(lab.copies("databases", "new"), [None, Some(1)]);
+    assert_eq!(lab.eu.history().len(), writes);
+
+    lab.place("shop", adopting()).await;
+    for (plural, name) in [("statefulsets", "db"), ("databases", "orders"), ("deployments", "web")] {
+        assert_eq!(lab.eu.get(plural, "shop", name).unwrap()["metadata"]["labels"][MANAGED_LABEL], "true");
+        assert!(lab.us.history().iter().all(|(_, object)| object["metadata"]["name"] != name), "{name}");
+    }
 }
