@@ -78,6 +78,38 @@ spec:
                             key: {type: string}
                             operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
                             values: {type: array, items: {type: string}}
+              clusterGroups:
+                description: >-
+                  The clusters in the order of preference; those of no group come last. A later group is used when the
+                  earlier ones are lost, or under Divide full. Implies placeByFit. Needs feature level 9.
+                type: array
+                minItems: 1
+                maxItems: 16
+                items:
+                  minProperties: 1
+                  type: object
+                  properties:
+                    names: {type: array, minItems: 1, maxItems: 1000, items: {type: string, maxLength: 63}}
+                    selector:
+                      description: A label selector.
+                      type: object
+                      x-kubernetes-map-type: atomic
+                      properties:
+                        matchLabels: {type: object, additionalProperties: {type: string}}
+                        matchExpressions:
+                          type: array
+                          items:
+                            type: object
+                            required: [key, operator]
+                            properties:
+                              key: {type: string}
+                              operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                              values: {type: array, items: {type: string}}
+              placeByFit:
+                description: >-
+                  Send new Jobs and divided replicas to the clusters whose nodes can take them, and return replicas to a
+                  cluster that is no longer full. Needs feature level 9.
+                type: boolean
               tolerations:
                 description: Taints of Clusters to disregard. An absent value or effect matches all.
                 type: array
@@ -434,8 +466,8 @@ spec:
                 type: boolean
               moveUnschedulableAfter:
                 description: >-
-                  How long divided replicas may be unschedulable before they move to a cluster with room, such as 2m. If
-                  absent, they stay.
+                  How long divided replicas and Jobs may be unschedulable before they move to a cluster that they fit, such
+                  as 2m. If absent, 30s with placeByFit, and otherwise they stay.
                 type: string
                 maxLength: 32
                 pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
@@ -476,6 +508,12 @@ spec:
             x-kubernetes-validations:
             - rule: "!has(self.divide) || self.strategy == 'Divide'"
               message: divide needs strategy Divide
+            - rule: "!has(self.placeByFit) || !self.placeByFit || self.strategy == 'Divide'"
+              message: placeByFit needs strategy Divide
+            - rule: '!has(self.clusterGroups) || !has(self.placeByFit) || self.placeByFit'
+              message: clusterGroups implies placeByFit; remove one of them
+            - rule: "!has(self.clusterGroups) || !has(self.divide) || self.divide.by == 'Weight'"
+              message: clusterGroups cannot be combined with FreeCapacity; use weights
             - rule: '!has(self.reuseClaims) || !self.reuseClaims || has(self.moveClaims) && self.moveClaims'
               message: reuseClaims needs moveClaims
             - rule: '!has(self.minRegions) || !has(self.clusterCount) || self.minRegions <= self.clusterCount'

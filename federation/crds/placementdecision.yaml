@@ -86,6 +86,19 @@ spec:
                 description: For each workload, the clusters that it has moved out of and that may still have its claims.
                 type: object
                 additionalProperties: {type: array, items: {type: string}}
+              overflow:
+                description: The weights by cluster of each later group, which gets what the earlier ones cannot take.
+                type: array
+                items: {type: object, additionalProperties: {type: integer}}
+              diverted:
+                description: The Jobs, CronJobs and Pods that do not fit the cluster that their weights choose.
+                type: object
+                additionalProperties:
+                  type: object
+                  properties:
+                    uid: {type: string}
+                    to: {type: string}
+                    from: {type: string, description: The cluster whose copy must be gone first.}
               orphan: {type: boolean, description: The copies stay when the placement is gone.}
               moving: {type: boolean, description: No cluster gives up replicas until the others are ready.}
               awaitsMoveClaims: {type: boolean, description: The pins were made without moveClaims.}

@@ -9,8 +9,12 @@ pub mod decide;
 pub mod decision;
 pub mod divide;
 pub mod fleet;
+#[cfg(test)]
+mod golden;
+pub(crate) mod groups;
 pub(crate) mod health_rule;
 pub(crate) mod limits;
+pub(crate) mod nodes;
 pub mod policy;
 pub(crate) mod quota;
 pub(crate) mod record;

@@ -14,6 +14,7 @@ mod claims;
 mod defaults;
 pub mod deletion;
 pub mod explain;
+mod fit;
 mod homes;
 pub mod kinds;
 mod link;

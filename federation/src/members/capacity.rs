@@ -1,9 +1,10 @@
 //! A member's nodes and free resources. Only a few numbers are kept for each node and pod, and an idle member costs nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_api::requests::{self, CPU, MEMORY, PODS};
+use quorate_api::requests::{self, CPU, MEMORY, PODS, Resources};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -13,6 +14,7 @@ use super::{MemberCluster, Registry};
 use crate::client::{Client, Resource, items, text};
 use crate::cluster::FENCING_LABEL;
 use crate::object::{self, Meta};
+use crate::placement::nodes::{self, Taint, Traits};
 use crate::watcher::{self, Event, Key, Source};
 
 /// Millicores, bytes and pods.
@@ -24,7 +26,8 @@ struct Node {
     is_schedulable: bool,
     is_cordoned: bool,
     fences: bool,
-    allocatable: Amounts,
+    allocatable: Resources,
+    traits: Arc<Traits>,
 }
 
 #[derive(Default, Deserialize)]
@@ -34,15 +37,15 @@ struct NodeSpec {
     taints: Vec<Taint>,
 }
 
-#[derive(Deserialize)]
-struct Taint {
-    #[serde(default)]
-    effect: String,
-}
-
 #[derive(Debug, PartialEq, Eq)]
 enum Pod {
-    Bound { node: String, requests: Amounts, is_daemon: bool },
+    /// `extended` has the other resources, such as GPUs.
+    Bound {
+        node: String,
+        requests: Amounts,
+        extended: Box<[(String, i64)]>,
+        is_daemon: bool,
+    },
     Unschedulable(Labels),
 }
 
@@ -55,6 +58,8 @@ pub(crate) struct Strain {
     pub draining: BTreeSet<String>,
     /// The labels of each pod that no node accepts.
     pub unschedulable: BTreeMap<String, Vec<Labels>>,
+    /// `None` until nodes and pods are listed.
+    pub nodes: Option<Vec<nodes::Node>>,
 }
 
 #[derive(Debug, Default)]
@@ -131,14 +136,17 @@ fn record<T: PartialEq>(table: &mut Table<T>, event: Event, project: fn(&Value) 
 }
 
 fn node(object: &Value) -> Option<Node> {
-    let allocatable = requests::Resources::from_json(object.pointer("/status/allocatable")).unwrap_or_default();
-    let spec: NodeSpec = object::spec(object).ok()?;
+    let allocatable = Resources::from_json(object.pointer("/status/allocatable")).unwrap_or_default();
+    let mut spec: NodeSpec = object::spec(object).ok()?;
+    spec.taints.retain(|taint| taint.effect != "PreferNoSchedule");
+    let meta = Meta::of(object).ok()?;
     Some(Node {
         is_ready: object::has_condition(object, "Ready").ok()?,
-        is_schedulable: !spec.unschedulable && spec.taints.iter().all(|taint| taint.effect == "PreferNoSchedule"),
+        is_schedulable: !spec.unschedulable && spec.taints.is_empty(),
         is_cordoned: spec.unschedulable,
-        fences: Meta::of(object).ok()?.labels.get(FENCING_LABEL).is_some_and(|value| value == "true"),
-        allocatable: [CPU, MEMORY, PODS].map(|name| allocatable.get(name)),
+        fences: meta.labels.get(FENCING_LABEL).is_some_and(|value| value == "true"),
+        allocatable,
+        traits: Arc::new(Traits { name: meta.name, labels: meta.labels, taints: spec.taints }),
     })
 }
 
@@ -157,7 +165,14 @@ fn pod(object: &Value) -> Option<Pod> {
     let is_daemon = |owner: &Value| matches!(text(owner, "/kind"), "DaemonSet" | "Node");
     let is_daemon = items(object, "/metadata/ownerReferences").iter().any(is_daemon);
     let requested = requests::pod_requests(object.as_object()?).unwrap_or_default();
-    Some(Pod::Bound { node: node.to_owned(), requests: [requested.get(CPU), requested.get(MEMORY), 1], is_daemon })
+    let extended = requested.iter().filter(|(name, _)| ![CPU, MEMORY].contains(name));
+    let extended = extended.map(|(name, amount)| (name.to_owned(), amount)).collect();
+    Some(Pod::Bound {
+        node: node.to_owned(),
+        requests: [requested.get(CPU), requested.get(MEMORY), 1],
+        extended,
+        is_daemon,
+    })
 }
 
 impl Capacity {
@@ -165,7 +180,7 @@ impl Capacity {
         let nodes =
             self.nodes.known.iter().flatten().filter(|(_, node)| node.as_ref().is_some_and(|it| it.is_cordoned));
         let cordoned: BTreeSet<&String> = nodes.map(|((_, name), _)| name).collect();
-        let mut strain = Strain::default();
+        let mut strain = Strain { nodes: self.free_by_node(), ..Strain::default() };
         for ((namespace, _), pod) in self.pods.known.iter().flatten() {
             match pod {
                 Pod::Bound { node, is_daemon: false, .. } if cordoned.contains(node) => {
@@ -180,12 +195,30 @@ impl Capacity {
         strain
     }
 
+    fn free_by_node(&self) -> Option<Vec<nodes::Node>> {
+        let usable = self.nodes.known.as_ref()?.values().flatten().filter(|node| node.is_ready && !node.is_cordoned);
+        let empty = |node: &Node| nodes::Node { traits: Arc::clone(&node.traits), free: node.allocatable.clone() };
+        let mut by_name: BTreeMap<_, _> = usable.map(|node| (&node.traits.name, empty(node))).collect();
+
+        for pod in self.pods.known.as_ref()?.values() {
+            let Pod::Bound { node, requests, extended, .. } = pod else { continue };
+            let Some(nodes::Node { free, .. }) = by_name.get_mut(node) else { continue };
+            let extended = extended.iter().map(|(name, amount)| (name.as_str(), *amount));
+            for (name, amount) in [CPU, MEMORY, PODS].into_iter().zip(*requests).chain(extended) {
+                free.set(name, free.get(name).saturating_sub(amount));
+            }
+        }
+        Some(by_name.into_values().collect())
+    }
+
     /// The fields of a Cluster's status that describe capacity, once pods and all nodes are known.
     pub(super) fn summary(&self) -> Option<Value> {
         let nodes = self.nodes.known.as_ref()?.iter().map(|(key, node)| Some((key, node.as_ref()?)));
         let (nodes, pods) = (nodes.collect::<Option<BTreeMap<_, _>>>()?, self.pods.known.as_ref()?);
         let usable = nodes.iter().filter(|(_, node)| node.is_ready && node.is_schedulable);
-        let mut free: BTreeMap<&str, Amounts> = usable.map(|(key, node)| (key.1.as_str(), node.allocatable)).collect();
+        let mut free: BTreeMap<&str, Amounts> = usable
+            .map(|(key, node)| (key.1.as_str(), [CPU, MEMORY, PODS].map(|it| node.allocatable.get(it))))
+            .collect();
         let allocatable = total(&free);
         for pod in pods.values() {
             let Pod::Bound { node, requests, .. } = pod else { continue };

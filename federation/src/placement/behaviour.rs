@@ -9,13 +9,15 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::health_rule::HealthRule;
-use super::policy::{Filter, Period};
+use super::policy::{Filter, Period, Selection};
 use super::registry;
 use super::rollout::Strategy;
 use crate::client::text;
 
 /// Where a Helm release has objects beside those of its own namespace: the cluster's scope, and roles for leader election.
 pub(crate) const RELEASE_SCOPES: [&str; 2] = ["", "kube-system"];
+/// The default of `moveUnschedulableAfter` for a policy that places by fit.
+const FIT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -30,6 +32,8 @@ pub(crate) struct Behaviour {
     run_in_each_cluster: Vec<Filter>,
     pub rollout: Option<Strategy>,
     pub health_check_exprs: Vec<Arc<HealthRule>>,
+    pub cluster_groups: Vec<Selection>,
+    place_by_fit: bool,
     pub reuse_claims: bool,
     pub image_registries: Vec<registry::Rule>,
 }
@@ -68,7 +72,14 @@ impl Behaviour {
     }
 
     pub(crate) fn named_clusters(&self) -> impl Iterator<Item = &String> {
-        self.image_registries.iter().flat_map(|rule| &rule.clusters.names)
+        self.image_registries
+            .iter()
+            .flat_map(|rule| &rule.clusters.names)
+            .chain(self.cluster_groups.iter().flat_map(|group| &group.names))
+    }
+
+    pub(crate) fn places_by_fit(&self) -> bool {
+        self.place_by_fit || !self.cluster_groups.is_empty()
     }
 
     pub(crate) fn omits_defaults(&self) -> bool {
@@ -88,7 +99,7 @@ impl Behaviour {
     }
 
     pub(crate) fn move_unschedulable_after(&self) -> Option<Duration> {
-        self.move_unschedulable_after.map(|after| after.0)
+        self.move_unschedulable_after.map(|after| after.0).or(self.places_by_fit().then_some(FIT_INTERVAL))
     }
 
     pub(crate) fn runs_in_each_cluster(&self, object: &Value) -> bool {

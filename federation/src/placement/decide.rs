@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::decision::{Assignment, Decision};
 use super::fleet::{Candidate, Fleet, Health};
-use super::policy::{DivideBy, Failback, Policy, Spec, Strategy};
+use super::groups;
+use super::policy::{DivideBy, Failback, Policy, Selection, Spec, Strategy};
 use crate::cluster::TaintEffect;
 
 /// The most names that one message lists.
@@ -46,6 +47,16 @@ enum Tier {
 /// The next decision. `previous` is empty but for its namespace the first time. `immovable` names the workloads that
 /// must stay with their volumes.
 pub fn decide(policy: &Policy, previous: &Decision, fleet: &Fleet, immovable: &[String]) -> (Decision, Vec<Note>) {
+    decide_in_groups(policy, &[], previous, fleet, immovable)
+}
+
+pub(super) fn decide_in_groups(
+    policy: &Policy,
+    groups: &[Selection],
+    previous: &Decision,
+    fleet: &Fleet,
+    immovable: &[String],
+) -> (Decision, Vec<Note>) {
     let spec = &policy.spec;
     let mut next = Decision {
         placement: policy.name.clone(),
@@ -63,12 +74,15 @@ pub fn decide(policy: &Policy, previous: &Decision, fleet: &Fleet, immovable: &[
     });
     let failback = next.displaced.len() < displaced;
 
-    let chosen = choose(spec, &rank(spec, &next, fleet, requested || failback));
+    let chosen = choose(spec, &rank(spec, groups, &next, fleet, requested || failback));
     let mut notes = notes(spec, previous, fleet, &chosen);
     if !chosen.is_empty() {
         next.divided = spec.strategy == Strategy::Divide;
         next.lease_seconds = spec.at_most_one.as_ref().map(|fenced| fenced.lease_seconds);
         next.clusters = assign(spec, previous, &chosen, requested);
+        if next.divided {
+            groups::keep_weights_of_best(groups, fleet, &mut next.clusters);
+        }
     }
     pin(spec, previous, &mut next, fleet, immovable, &mut notes);
 
@@ -105,7 +119,13 @@ fn weight(spec: &Spec, cluster: &Candidate) -> u32 {
 }
 
 /// The clusters that may be used, best first.
-fn rank<'a>(spec: &Spec, current: &Decision, fleet: &'a Fleet, reshuffle: bool) -> Vec<(Tier, &'a Candidate)> {
+fn rank<'a>(
+    spec: &Spec,
+    groups: &[Selection],
+    current: &Decision,
+    fleet: &'a Fleet,
+    reshuffle: bool,
+) -> Vec<(Tier, &'a Candidate)> {
     let tier = |cluster: &Candidate| {
         // A holder stays when it gains a node without a watchdog: its pods are kept off such nodes.
         let holds_lease = current.lease_seconds.is_some() && current.assigns(&cluster.name);
@@ -126,7 +146,15 @@ fn rank<'a>(spec: &Spec, current: &Decision, fleet: &'a Fleet, reshuffle: bool) 
         None => fleet.clusters.values().collect(),
     };
     let mut ranked: Vec<_> = clusters.into_iter().filter_map(|cluster| Some((tier(cluster)?, cluster))).collect();
-    ranked.sort_by_cached_key(|(tier, cluster)| (*tier, std::cmp::Reverse(weight(spec, cluster))));
+    // An earlier group takes over from an assigned cluster, unless it waits for a failback.
+    ranked.sort_by_cached_key(|(tier, cluster)| {
+        (Tier::Available.max(*tier), groups::position(groups, cluster), *tier, std::cmp::Reverse(weight(spec, cluster)))
+    });
+
+    if spec.strategy != Strategy::Divide && spec.count().is_none() {
+        let best = ranked.first().map(|(_, cluster)| groups::position(groups, cluster));
+        ranked.retain(|(_, cluster)| Some(groups::position(groups, cluster)) == best);
+    }
     ranked
 }
 

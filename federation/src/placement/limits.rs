@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// The most replicas of one workload that leave one cluster in one step.
-const MOVED_MAX: u32 = 10;
+/// The most replicas of one workload that leave one cluster in one step, unless its policy places by fit.
+pub(crate) const MOVED_MAX: u32 = 10;
 
 /// By cluster, the most replicas of one workload that it gets.
 pub(crate) type Limits = BTreeMap<String, u32>;
@@ -23,7 +23,7 @@ pub(crate) struct Load {
 ///
 /// Only a cluster in which the workload is healthy takes replicas, so a fault that the replicas would carry along moves
 /// nothing. A cluster that has a limit takes none, so no replica goes back and forth.
-pub(crate) fn step(loads: &[Load], limits: &Limits, starved: &str) -> Option<Limits> {
+pub(crate) fn step(loads: &[Load], limits: &Limits, starved: &str, most: u32) -> Option<Limits> {
     let takes = |load: &&Load| {
         load.unschedulable == 0 && load.ready >= load.share && load.room > 0 && !limits.contains_key(&load.cluster)
     };
@@ -35,7 +35,7 @@ pub(crate) fn step(loads: &[Load], limits: &Limits, starved: &str) -> Option<Lim
     }
     // The surge of a rolling update is not missing, and lowering the share for it would stop a ready pod.
     let missing = source.unschedulable.min(source.share.saturating_sub(source.ready));
-    let moved = missing.min(room).min(MOVED_MAX);
+    let moved = missing.min(room).min(most);
     let limit = |load: &Load| (load.cluster.clone(), load.share - if load.cluster == starved { moved } else { 0 });
     (moved > 0).then(|| loads.iter().filter(|load| !takes(load)).map(limit).collect())
 }
@@ -54,7 +54,7 @@ mod tests {
             room,
         });
         let before = limited.iter().map(|name| ((*name).to_owned(), 0)).collect();
-        Some(step(&loads.collect::<Vec<_>>(), &before, "a")?.into_iter().collect())
+        Some(step(&loads.collect::<Vec<_>>(), &before, "a", MOVED_MAX)?.into_iter().collect())
     }
 
     #[test]

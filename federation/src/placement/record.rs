@@ -5,11 +5,12 @@ use std::ops::{Deref, Not};
 
 use serde::{Deserialize, Serialize};
 
-use super::decide::{Note, decide, pinned_note};
+use super::decide::{Note, decide_in_groups, pinned_note};
 use super::decision::{Assignment, Decision};
 use super::fleet::Fleet;
+use super::groups::{self, Overflow};
 use super::limits::Limits;
-use super::policy::Policy;
+use super::policy::{Policy, Selection};
 use super::rollout::Progress;
 
 /// Objects are named as `KIND/NAME`.
@@ -50,6 +51,22 @@ pub(crate) struct Record {
     /// For each workload, the clusters that it has moved out of and that may still have its claims.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outdated: BTreeMap<String, BTreeSet<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub overflow: Overflow,
+    /// The Jobs, CronJobs and Pods that do not fit the cluster that their weights choose.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub diverted: BTreeMap<String, Diversion>,
+}
+
+/// The cluster of a workload that runs in only one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Diversion {
+    /// Of the template. A later one of the same name is placed anew.
+    pub uid: String,
+    pub to: String,
+    /// The cluster whose copy must be gone first, so that it does not run twice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }
 
 /// An object that must not start in another cluster without `moveClaims`.
@@ -143,7 +160,13 @@ impl Record {
     }
 
     /// The next record under a valid policy. The caller sets `owners`, `orphan` and `moving`.
-    pub(crate) fn advance(&self, policy: &Policy, fleet: &Fleet, objects: &[Stateful]) -> (Self, Vec<Note>) {
+    pub(crate) fn advance(
+        &self,
+        policy: &Policy,
+        groups: &[Selection],
+        fleet: &Fleet,
+        objects: &[Stateful],
+    ) -> (Self, Vec<Note>) {
         let (mut inherited, mut immovable) = (self.decision.clone(), Vec::new());
         // An earlier release pinned these in spite of moveClaims, and an upgrade must not set them moving.
         let keeps_old_pins = !self.awaits_move_claims && self.rebalance == policy.rebalance;
@@ -162,7 +185,7 @@ impl Record {
             }
             immovable.push(stateful.object.clone());
         }
-        let (mut decision, mut notes) = decide(policy, &inherited, fleet, &immovable);
+        let (mut decision, mut notes) = decide_in_groups(policy, groups, &inherited, fleet, &immovable);
         if decision.divided {
             pin_followers(policy, objects, &mut decision, &mut notes);
         }
@@ -171,7 +194,16 @@ impl Record {
             notes.remove(index);
         }
         let keeps_limits = decision.divided && decision.clusters == self.clusters && self.rebalance == policy.rebalance;
+        let overflow = if notes.iter().any(|note| note.reason == "NoCluster") {
+            self.overflow.clone()
+        } else {
+            groups::overflow(&policy.spec, groups, fleet, &decision.clusters)
+        };
+        let mut diverted = self.diverted.clone();
+        diverted.retain(|_, diversion| decision.divided && decision.assigns(&diversion.to));
         let next = Self {
+            overflow,
+            diverted,
             awaits_move_claims: (!policy.spec.move_claims || only_holds) && !decision.pinned.is_empty(),
             stateful: objects.iter().filter(|it| !it.is_presumed).map(|it| it.object.clone()).collect(),
             ordinal_blocks: self.ordinal_blocks.clone(),
@@ -207,13 +239,24 @@ impl Record {
 
     /// Whether running replicas can be in other clusters under `next`. A new limit moves only those that do not run.
     pub(crate) fn moves_to(&self, next: &Self) -> bool {
-        let lifts_limits = self.limits.keys().any(|object| !next.limits.contains_key(object));
+        let lifts_limits = self.limits.iter().any(|(object, limits)| {
+            let new = |cluster| next.limits.get(object)?.get(cluster);
+            limits.iter().any(|(cluster, old)| new(cluster).is_none_or(|new| new > old))
+        });
         // Jobs that follow a claim come and go, and must not restart the timeout of a move.
         let has_replicas = |(object, _): &(&String, &Vec<Assignment>)| {
             !object.starts_with("job.batch/") && !object.starts_with("pod/")
         };
         let changes_pins = self.pinned.iter().filter(has_replicas).ne(next.pinned.iter().filter(has_replicas));
-        self.clusters != next.clusters || changes_pins || self.divided != next.divided || lifts_limits
+        self.clusters != next.clusters
+            || changes_pins
+            || self.divided != next.divided
+            || lifts_limits
+            || self.overflow != next.overflow
+    }
+
+    pub(crate) fn diversion(&self, object: &str, uid: &str) -> Option<&Diversion> {
+        self.diverted.get(object).filter(|diversion| diversion.uid == uid && !self.stateful.contains(object))
     }
 
     /// Whether nothing is left to remember.
@@ -247,7 +290,7 @@ mod tests {
         let mut record = Record::deserialize(&stored).unwrap();
         for (request, home) in [("", "eu"), ("", "eu"), ("now", "us")] {
             policy.rebalance = request.to_owned();
-            record = record.advance(&policy, &fleet, &objects).0;
+            record = record.advance(&policy, &[], &fleet, &objects).0;
             assert_eq!(record.home("statefulset.apps/db").unwrap()[0].name, home);
         }
     }

@@ -21,6 +21,7 @@ use crate::placement::decide::passed_over;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Health};
 use crate::placement::policy::Policy;
+use crate::placement::record::Record;
 
 /// A PlacementDecision as the hub stores it.
 #[derive(Debug, Default, Deserialize)]
@@ -102,7 +103,11 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
         return Ok(vec![Section { heading, ..Section::default() }]);
     }
     let mut section = match claim {
-        Some((template, policy, stored)) => of_object(template, policy, stored),
+        Some((template, policy, stored)) => {
+            let object = hub.get(&DECISIONS.path("", &stored.metadata.name)).await?.unwrap_or_default();
+            let record = Record { decision: stored.spec.clone(), ..crate::object::spec(&object).unwrap_or_default() };
+            of_object(template, policy, stored, &record, &behaviours[&policy.name])
+        }
         None => {
             let why = match (&found, &template) {
                 (None, _) => "does not exist on the hub",
@@ -176,13 +181,20 @@ fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[ClusterInf
     section
 }
 
-fn of_object(template: &Template, policy: &Policy, stored: &Stored) -> Section {
+fn of_object(template: &Template, policy: &Policy, stored: &Stored, record: &Record, behaviour: &Behaviour) -> Section {
     let (object, decision, report) = (template.key.to_string(), &stored.spec, &stored.status);
     let mut section = section(&object, policy, stored);
-    for (cluster, replicas) in template.shares(decision) {
+    for (cluster, replicas) in super::shares::of(template, record, behaviour) {
         let assignment = decision.clusters.iter().find(|assignment| assignment.name == cluster);
         let details = match assignment {
             _ if decision.pinned.contains_key(&object) => "pinned to its volumes".to_owned(),
+            _ if record.diversion(&object, &template.uid).is_some() => "placed by fit".to_owned(),
+            _ if record.limits.get(&object).is_some_and(|it| it.contains_key(cluster)) => {
+                "limited to what fits".to_owned()
+            }
+            _ if replicas.is_some() && record.overflow.iter().any(|it| it.contains_key(cluster)) => {
+                "overflow".to_owned()
+            }
             Some(assignment) if decision.divided && replicas.is_some() => format!("weight {}", assignment.weight),
             _ => String::new(),
         };

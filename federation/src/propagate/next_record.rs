@@ -82,7 +82,7 @@ impl Inputs<'_> {
 
     /// If no cluster has nodes, the copies wait for them in the members.
     fn advance(&self) -> (Record, Vec<Note>) {
-        let advance = |fleet| self.previous.advance(self.policy, fleet, &self.stateful);
+        let advance = |fleet| self.previous.advance(self.policy, &self.behaviour.cluster_groups, fleet, &self.stateful);
         let serving = self.serving.map(advance).filter(|(_, notes)| notes.iter().all(|it| it.reason != "NoCluster"));
         let (record, mut notes) = serving.unwrap_or_else(|| advance(self.fleet));
 

@@ -1,7 +1,8 @@
 //! The one task that owns the decisions. It never waits for a member, and its writes to the hub run beside it.
 //!
 //! The modules below gather facts from the watches and carry out the results. The decisions between the two are pure
-//! functions of typed inputs: [`super::next_record`], [`super::placing`], [`super::moving`] and [`crate::placement`].
+//! functions of typed inputs: [`super::next_record`], [`super::placing`], [`super::moving`], [`super::fit`] and
+//! [`crate::placement`].
 
 mod accounts;
 mod autoscalers;
@@ -10,6 +11,7 @@ mod dependents;
 mod existing;
 mod health;
 mod leftover;
+mod loads;
 mod members;
 mod mistakes;
 mod moves;
@@ -56,7 +58,6 @@ use crate::placement::DECISIONS;
 use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decide::Note;
 use crate::placement::decision;
-use crate::placement::limits::Limits;
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
 use crate::watcher::{Cache, Source};
@@ -77,8 +78,7 @@ struct Unit {
     /// `None` once the policy is gone, or no longer covers the namespace.
     policy: Option<Arc<Policy>>,
     behaviour: Arc<Behaviour>,
-    /// By workload, for the next decision.
-    proposed_limits: BTreeMap<String, Limits>,
+    proposals: unschedulable::Proposals,
     staging: rollouts::Staging,
     /// As stored. Nothing acts on a decision before it is.
     decision: Option<Record>,
@@ -163,8 +163,7 @@ pub(super) struct Planner {
     /// Taken from the inbox, or added by the planner itself.
     dirty: Dirty,
     outbox: Outbox,
-    /// Since when a workload has had unschedulable pods in a cluster, or since the last attempt to move them.
-    starved: BTreeMap<(ObjectKey, String), Instant>,
+    fitting: unschedulable::Fitting,
     unplaced: unplaced::Unplaced,
     autoscaled: Autoscaled,
     fetch: FetchAs,
@@ -241,7 +240,7 @@ impl Planner {
             persisted: Persisted { revisions, undecodable, ..Persisted::default() },
             dirty: Dirty::default(),
             outbox: Outbox::default(),
-            starved: BTreeMap::new(),
+            fitting: unschedulable::Fitting::default(),
             unplaced: BTreeMap::new(),
             autoscaled: Autoscaled::default(),
             fetch: fetch::anonymous(fetch::without_network()),
@@ -265,6 +264,7 @@ impl Planner {
         while !self.inputs.store.is_loaded() {
             self.inputs.hub.wake.notified().await;
         }
+        self.inherit_workloads();
         self.dirty.all_policies = true;
         self.read_policies();
         self.dirty_all_namespaces();

@@ -208,7 +208,7 @@ fn set_replicas(template: &Template, body: &mut Value, replicas: u32) -> Result<
     Ok(())
 }
 
-fn apply_override(template: &Template, rule: &Override, body: &mut Value) -> Result<(), String> {
+pub(super) fn apply_override(template: &Template, rule: &Override, body: &mut Value) -> Result<(), String> {
     if template.kind.resource.group() == "rbac.authorization.k8s.io" {
         return Err("RBAC objects cannot be overridden".to_owned());
     }

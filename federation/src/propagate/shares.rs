@@ -6,7 +6,8 @@ use super::kinds;
 use super::template::Template;
 use crate::placement::behaviour::Behaviour;
 use crate::placement::decision::Assignment;
-use crate::placement::divide::divide;
+use crate::placement::groups::fill;
+use crate::placement::limits::Limits;
 use crate::placement::record::Record;
 
 pub(super) type Shares<'a> = Vec<(&'a str, Option<u32>)>;
@@ -21,18 +22,48 @@ pub(super) fn of<'a>(template: &Template, record: &'a Record, behaviour: &Behavi
     if behaviour.runs_in_each_cluster(&template.body) {
         return names.map(|name| (name, template.replicas())).collect();
     }
-    let (Some(limits), Some(total)) = (record.limits.get(&object).filter(|_| pinned.is_none()), template.replicas())
-    else {
+    if let Some(diversion) = record.diversion(&object, &template.uid) {
+        return diversion.from.is_none().then_some((diversion.to.as_str(), None)).into_iter().collect();
+    }
+    if template.is_indivisible() && plain.is_empty() {
+        let older = template.older_clusters(pinned.unwrap_or(&record.clusters), record);
+        let chosen = choose_one(template, &older, record);
+        return names.filter(|name| Some(*name) == chosen).map(|name| (name, None)).collect();
+    }
+
+    let limits = record.limits.get(&object);
+    // A replica with a claim would overflow without its data.
+    let overflows = !record.overflow.is_empty() && !record.stateful.contains(&object);
+    let Some(total) = template.replicas().filter(|_| pinned.is_none() && (limits.is_some() || overflows)) else {
         return plain;
     };
+    let limited = within_limits(template, record, limits.unwrap_or(&Limits::new()));
+
+    // A limit says where replicas are better off, and must not leave any without a cluster.
+    if behaviour.places_by_fit() {
+        let floors =
+            record.clusters.iter().zip(limited).map(|(it, share)| Assignment { min_replicas: share, ..it.clone() });
+        let shares = fill(total, &floors.collect::<Vec<_>>(), &record.overflow, &tie_breaker(template));
+        return names.zip(shares.into_iter().map(Some)).collect();
+    }
+    let is_complete = limited.iter().sum::<u32>() >= plain.iter().filter_map(|(_, replicas)| *replicas).sum::<u32>();
+    if is_complete { names.zip(limited.into_iter().map(Some)).collect() } else { plain }
+}
+
+/// The replicas of each of the record's clusters. They sum to less than the template's if the limits do.
+pub(super) fn within_limits(template: &Template, record: &Record, limits: &Limits) -> Vec<u32> {
     let limit = |assignment: &Assignment| Assignment {
         max_replicas: limits.get(&assignment.name).copied().into_iter().chain(assignment.max_replicas).min(),
         ..assignment.clone()
     };
-    let limited = divide(total, &record.clusters.iter().map(limit).collect::<Vec<_>>(), &tie_breaker(template));
-    // A limit says where replicas are better off, and must not leave any without a cluster.
-    let is_complete = limited.iter().sum::<u32>() >= plain.iter().filter_map(|(_, replicas)| *replicas).sum::<u32>();
-    if is_complete { names.zip(limited.into_iter().map(Some)).collect() } else { plain }
+    let clusters: Vec<_> = record.clusters.iter().map(limit).collect();
+    fill(template.replicas().unwrap_or_default(), &clusters, &record.overflow, &tie_breaker(template))
+}
+
+/// Which of these clusters gets a workload that runs in only one.
+pub(super) fn choose_one<'a>(template: &Template, clusters: &'a [Assignment], record: &Record) -> Option<&'a str> {
+    let shares = fill(1, clusters, &record.overflow, &tie_breaker(template));
+    clusters.iter().zip(shares).find(|(_, share)| *share > 0).map(|(cluster, _)| cluster.name.as_str())
 }
 
 pub(super) fn tie_breaker(template: &Template) -> String {

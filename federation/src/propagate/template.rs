@@ -124,6 +124,18 @@ impl Template {
         deletes_claims && self.has_claims() || kinds::is_data(&self.kind.id)
     }
 
+    /// Whether it runs in one cluster of a divided decision.
+    pub(super) fn is_indivisible(&self) -> bool {
+        matches!(&*self.kind.id, "pod" | "job.batch" | "cronjob.batch")
+    }
+
+    /// A cluster that was added after the object was created must not take it over and run it again.
+    pub(super) fn older_clusters(&self, clusters: &[Assignment], decision: &Decision) -> Vec<Assignment> {
+        let added = |cluster: &Assignment| decision.added.get(&cluster.name).copied().unwrap_or(i64::MIN);
+        let cutoff = clusters.iter().map(added).min().unwrap_or_default().max(self.created - 1);
+        clusters.iter().filter(|cluster| added(cluster) <= cutoff).cloned().collect()
+    }
+
     /// The clusters that get a copy under the decision, each with its replicas if the object has any.
     pub fn shares<'a>(&self, decision: &'a Decision) -> Vec<(&'a str, Option<u32>)> {
         let pinned = decision.pinned.get(&self.key.to_string());
@@ -138,11 +150,8 @@ impl Template {
                 names.zip(divide(total, clusters, &object).into_iter().map(Some)).collect()
             }
             // These count as one replica: dividing must not run them once in each cluster.
-            None if decision.divided && matches!(&*self.kind.id, "pod" | "job.batch" | "cronjob.batch") => {
-                // A cluster that was added after the object was created must not take it over and run it again.
-                let added = |cluster: &Assignment| decision.added.get(&cluster.name).copied().unwrap_or(i64::MIN);
-                let cutoff = clusters.iter().map(added).min().unwrap_or_default().max(self.created - 1);
-                let older: Vec<_> = clusters.iter().filter(|cluster| added(cluster) <= cutoff).cloned().collect();
+            None if decision.divided && self.is_indivisible() => {
+                let older = self.older_clusters(clusters, decision);
                 let chosen = older.iter().zip(divide(1, &older, &object)).find(|(_, share)| *share > 0);
                 names
                     .filter(|name| chosen.is_some_and(|(cluster, _)| cluster.name == *name))

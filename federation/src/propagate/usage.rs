@@ -35,23 +35,32 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn new(quota: &Template, limit_ranges: &[Arc<Template>]) -> Self {
-        let limits = limit_ranges.iter().flat_map(|range| items(&range.body, "/spec/limits"));
         Self {
             scopes: Object::from_value(quota.body.clone()).map(|quota| Scope::all_of(&quota)).unwrap_or_default(),
-            defaults: limits.filter(|limit| limit["type"] == "Container").cloned().collect(),
+            ..Self::unscoped(limit_ranges)
         }
+    }
+
+    pub(super) fn unscoped(limit_ranges: &[Arc<Template>]) -> Self {
+        let limits = limit_ranges.iter().flat_map(|range| items(&range.body, "/spec/limits"));
+        Self { scopes: Vec::new(), defaults: limits.filter(|limit| limit["type"] == "Container").cloned().collect() }
+    }
+
+    /// Returns whether the pod spec has requests.
+    pub(super) fn default_requests(&self, spec: &mut Value) -> bool {
+        let mut has_requests = false;
+        for list in ["containers", "initContainers"] {
+            for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+                has_requests |= self.apply_defaults(container);
+            }
+        }
+        has_requests
     }
 
     /// Of one pod of a workload.
     pub(super) fn pod(&self, template: &Template) -> Amounts {
         let Some(mut spec) = pod_template(template).map(|pod| pod["spec"].clone()) else { return Amounts::default() };
-        let mut asks = false;
-        for list in ["containers", "initContainers"] {
-            for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-                asks |= self.apply_defaults(container);
-            }
-        }
-        let class = if asks { "Burstable" } else { "BestEffort" };
+        let class = if self.default_requests(&mut spec) { "Burstable" } else { "BestEffort" };
         self.measure(PODS, json!({ "metadata": {}, "spec": spec, "status": { "qosClass": class } }))
     }
 

@@ -48,6 +48,12 @@ pub(crate) struct Place {
     /// Use only clusters with these labels.
     #[arg(long, short = 'l', value_name = "KEY=VALUE", value_delimiter = ',', value_parser = pair)]
     selector: Vec<(String, String)>,
+    /// Use these clusters before the others, which get the overflow. Repeat it for further groups.
+    #[arg(long, value_name = "NAME,...", conflicts_with = "divide_by_capacity")]
+    prefer: Vec<String>,
+    /// Send new Jobs and divided replicas only to clusters whose nodes can take them.
+    #[arg(long)]
+    by_fit: bool,
     /// How many clusters to use [default: 1 with --hashed, otherwise all].
     #[arg(long, value_name = "N")]
     count: Option<u32>,
@@ -117,6 +123,10 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
     if !flags.clusters.is_empty() {
         spec["clusters"]["names"] = json!(flags.clusters);
     }
+    if !flags.prefer.is_empty() {
+        spec["clusterGroups"] =
+            flags.prefer.iter().map(|it| json!({"names": it.split(',').collect::<Vec<_>>()})).collect();
+    }
     if !flags.selector.is_empty() {
         spec["clusters"]["selector"]["matchLabels"] = json!(flags.selector.iter().cloned().collect::<BTreeMap<_, _>>());
     }
@@ -125,7 +135,12 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
             spec[field] = json!(value);
         }
     }
-    let switches = [("adopt", flags.adopt), ("moveClaims", flags.move_claims), ("reuseClaims", flags.reuse_claims)];
+    let switches = [
+        ("adopt", flags.adopt),
+        ("moveClaims", flags.move_claims),
+        ("reuseClaims", flags.reuse_claims),
+        ("placeByFit", flags.by_fit),
+    ];
     for (field, _) in switches.iter().filter(|(_, set)| *set) {
         spec[field] = json!(true);
     }
@@ -206,7 +221,8 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
         bail!("the hub has no namespace {namespace:?}; create it with `kubectl create namespace`");
     }
     let weighted = flags.divide.iter().flatten().map(|(name, _)| name).filter(|name| *name != "*");
-    for name in flags.clusters.iter().chain(weighted) {
+    let preferred = flags.prefer.iter().flat_map(|group| group.split(','));
+    for name in flags.clusters.iter().chain(weighted).map(String::as_str).chain(preferred) {
         cluster(&hub, name).await?;
     }
     let path = PLACEMENTS.path(namespace, namespace);

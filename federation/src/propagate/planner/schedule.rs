@@ -17,9 +17,8 @@ use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
 use crate::propagate::kinds::ObjectKey;
 use crate::propagate::outbox::{Slot, Written};
+use crate::propagate::rollout::revision::key_of;
 use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN, next_record};
-
-const UNSCHEDULABLE: &str = "Unschedulable";
 
 /// Whether a cluster without ready nodes counts as lost.
 fn counts_nodes(namespace: &str, unit: &Unit) -> bool {
@@ -132,9 +131,14 @@ impl Inputs {
         if record.divided && behaviour.has_dependents_follow() {
             record.assign_ordinal_blocks();
         }
-        if !unit.proposed_limits.is_empty() && record.clusters == previous.clusters {
-            record.limits.extend(unit.proposed_limits.clone());
-            UNSCHEDULABLE.clone_into(&mut record.decision.reason);
+        if record.divided && record.clusters == previous.clusters {
+            unit.proposals.apply(&mut record);
+        }
+        for (object, diversion) in std::mem::take(&mut record.diverted) {
+            if self.store.get(&key_of(namespace, &object)).is_some_and(|it| it.template.uid == diversion.uid) {
+                let diversion = self.settled_diversion(&record, &object, &diversion).unwrap_or(diversion);
+                record.diverted.insert(object, diversion);
+            }
         }
         record.limits.retain(|object, _| {
             let (kind, name) = object.split_once('/').unwrap_or_default();
@@ -194,14 +198,17 @@ impl Planner {
             (unit.notes, unit.staging.proposed) = (notes, None);
             unit.findings = findings;
             unit.trim_staging(namespace);
-            let is_limited = !std::mem::take(&mut unit.proposed_limits).is_empty();
-            if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
+            let is_stored = unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished();
+            let fitted = unit.proposals.event();
+            unit.proposals.hand_over(!is_stored);
+            if is_stored {
                 continue;
             }
             (unit.writing, unit.missing) = (true, false);
             // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
             let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
-            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved || is_limited), warnings);
+            let message = if moved { Some(describe(&next)) } else { fitted.map(|(_, message)| message) };
+            let write = store(rest, Arc::clone(&unit.name), next, policy.zip(message), warnings);
             self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
         }
         if has_lookups {
@@ -238,12 +245,20 @@ impl Planner {
     }
 }
 
+fn describe(decision: &Record) -> String {
+    let clusters = listed(decision.clusters.iter().map(|assignment| &assignment.name), ", ");
+    match decision.namespace.as_str() {
+        "" => format!("cluster-scoped objects are placed in {clusters}"),
+        namespace => format!("namespace {namespace} is placed in {clusters}"),
+    }
+}
+
 /// Retries until it succeeds: a write with an unknown fate must not be followed by a different one.
 async fn store(
     rest: Client,
     name: Arc<str>,
     decision: Record,
-    announce: Option<Arc<Value>>,
+    announce: Option<(Arc<Value>, String)>,
     warnings: Vec<String>,
 ) -> Written {
     let path = DECISIONS.path("", &name);
@@ -262,15 +277,7 @@ async fn store(
         }
         rest.env().clock.sleep(backoff.next_delay()).await;
     };
-    if let Some(policy) = announce.filter(|_| !decision.clusters.is_empty()) {
-        let clusters = listed(decision.clusters.iter().map(|assignment| &assignment.name), ", ");
-        let message = match decision.namespace.as_str() {
-            _ if decision.reason == UNSCHEDULABLE => {
-                format!("unschedulable replicas of {} move to other clusters", listed(decision.limits.keys(), ", "))
-            }
-            "" => format!("cluster-scoped objects are placed in {clusters}"),
-            namespace => format!("namespace {namespace} is placed in {clusters}"),
-        };
+    if let Some((policy, message)) = announce.filter(|_| !decision.clusters.is_empty()) {
         let severity = if decision.reason == "FailedOver" { Severity::Warning } else { Severity::Normal };
         record_event(&rest, &policy, severity, &decision.reason, &message).await;
         if !warnings.is_empty() {

@@ -45,6 +45,7 @@ impl Inputs {
         let involved = decision.involved();
         let obstacles = self.data_obstacles(unit, decision);
         report.ready = !unit.writing && obstacles.is_empty() && (decision.retired || !involved.is_empty());
+        report.ready &= decision.diverted.values().all(|diversion| diversion.from.is_none());
         report.notes.extend(obstacles);
         report.assigned = involved.iter().copied().collect::<Vec<_>>().join(",");
         if !report.ready {

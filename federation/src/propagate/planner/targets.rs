@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::leftover::Subject;
+use super::loads::has_started;
 use super::members::Peer;
 use super::versions::Wanted;
 use super::{Inputs, Planner, Unit};
@@ -181,6 +182,7 @@ impl Planner {
         if let Some(template) = &template {
             self.notice_takeover(template);
         }
+        self.fit_if_new(key, template.as_deref());
         let claimants =
             template.as_ref().filter(|_| !key.is_namespace()).map(|template| self.inputs.claimants(template));
         let claimants = claimants.unwrap_or_default();
@@ -200,7 +202,7 @@ impl Planner {
             || is_unreviewed
             || is_blocked
             || is_handing_over
-            || winner.is_some_and(|unit| unit.staging.scales.is_presumed(key))
+            || winner.is_some_and(|unit| unit.staging.scales.is_presumed(key) || unit.proposals.concern(key))
             || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let defaulted = defaulted
             .filter(|_| key.is_namespace() || winner.is_some_and(|unit| unit.behaviour.omits_defaults()))
@@ -250,6 +252,8 @@ impl Planner {
         let key = subject.key;
         let follower = subject.winner.filter(|unit| unit.follows_releases(&key.namespace));
         let release = follower.and(subject.template).and_then(|template| self.inputs.release_of(template));
+        let indivisible = subject.template.filter(|template| template.is_indivisible());
+        let diversion = indivisible.and_then(|it| subject.winner?.settled()?.1.diversion(&key.to_string(), &it.uid));
         let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
         for (name, peer) in self.inputs.peers_among(among) {
             let (link, is_reachable) = (&peer.link, peer.is_writable());
@@ -260,9 +264,11 @@ impl Planner {
                 let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
                 let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));
                 let is_deferred = wanted.deferred.contains(name);
+                let is_recalled = diversion.is_some_and(|diversion| diversion.from.as_ref() == Some(name));
                 let leftover: Otherwise<'_> = &|copy, neighbours| match self.inputs.leftover(subject, copy, neighbours)
                 {
                     Want::Leave(_) if is_deferred => Want::Keep(Kept::Staged),
+                    Want::Wait(step, _) if is_recalled && !has_started(&copy.status) => Want::Leave(step),
                     Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
                     want => want,
                 };

@@ -1,6 +1,7 @@
 mod applications;
 mod evidence;
 mod existing;
+mod fit;
 mod grants;
 mod lab;
 mod late_writes;

@@ -87,6 +87,7 @@ fn starve(lab: &mut Lab, ready: usize) {
     let pods = vec![BTreeMap::from([("app".to_owned(), "web".to_owned())]); 4 - ready];
     let strain = Strain { unschedulable: [("shop".to_owned(), pods)].into(), ..Strain::default() };
     lab.strains.insert("eu", Arc::new(strain));
+    super::fit::report(lab, "us", 0, &[]);
     lab.eu.patch("deployments", "shop", "web", &json!({"status": {"readyReplicas": ready}}));
 }
 
