@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand};
 use quorate_chaos::{real, simulation};
 use quorate_scenario::command::ScenarioFlags;
 use quorate_scenario::explore::ExploreFlags;
+use quorate_scenario::up::UpCommand;
 use quorate_terminal::answer;
 
 /// The simulations allocate as much as the members that they hold.
@@ -27,6 +28,8 @@ enum Command {
     Scenario(Box<ScenarioFlags>),
     /// Find bugs in an operator: try each API fault at each of its writes, and compare the resulting objects.
     Explore(Box<ExploreFlags>),
+    #[command(flatten)]
+    Up(UpCommand),
     #[command(flatten)]
     Real(real::command::RealCommand),
     #[command(flatten)]
@@ -61,6 +64,7 @@ fn run(command: Command) -> anyhow::Result<usize> {
     match command {
         Command::Scenario(flags) => flags.run(),
         Command::Explore(flags) => flags.run(),
+        Command::Up(command) => command.run().map(|()| 0),
         Command::Real(command) => command.run(),
         Command::Simulated(command) => command.run(),
         Command::ControlPlane(command) => command.run(),

@@ -14,6 +14,8 @@ ROOT = Path(__file__).resolve().parents[2]
 HERE = ROOT / "tests/chaos"
 EXAMPLES = ROOT / "examples/chaos"
 CHAOS = Path(sys.argv[1]).resolve() / "quorate-chaos"
+CACHE = os.environ.get("QUORATE_CACHE") or Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "quorate"
+IMAGES = Path(CACHE) / "images"
 DEADLINE = 180
 
 wait = Waiter(DEADLINE, pause=0.2)
@@ -56,8 +58,7 @@ def scenario(file, code, *flags):
 
 
 def build_images(*names):
-    cache = os.environ.get("QUORATE_CACHE") or Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "quorate"
-    subprocess.run([ROOT / "images/build", Path(cache) / "images", *names], check=True)
+    subprocess.run([ROOT / "images/build", IMAGES, *names], check=True)
 
 
 def run_tests(*tests):

@@ -244,7 +244,7 @@ pub(crate) fn program(path: &Path) -> Result<PathBuf> {
 }
 
 /// What building a topology needs from this machine.
-fn check_machine(scenario: &Scenario, topology: &Topology, runs_containers: bool) -> Result<()> {
+pub(crate) fn check_machine(scenario: &Scenario, topology: &Topology, runs_containers: bool) -> Result<()> {
     ensure!(
         nix::unistd::geteuid().is_root(),
         "building a topology needs root; run this with sudo, or only check it with --dry-run"

@@ -32,6 +32,13 @@ impl Input {
         Ok(Self { file: file.to_owned(), text, scenario })
     }
 
+    pub(crate) fn without_steps(file: &Path, text: String) -> Result<Self> {
+        let scenario = spec::read_without_steps(&text)
+            .map_err(|problem| anyhow!("{}:{}: {}", file.display(), problem.line, problem.message))?;
+
+        Ok(Self { file: file.to_owned(), text, scenario })
+    }
+
     pub(crate) fn place(&self, line: usize) -> String {
         format!("{}:{line}", self.file.display())
     }

@@ -8,6 +8,7 @@
 //! Flow: `spec::read` → `validate` and `images` refuse bad input → `plan` draws the random faults → `testbed` builds the
 //! clusters, or `existing` connects to one → `load`, `observe` and `fault` write a `recording` → `verdict` → `report`.
 //! `task` runs the user's own steps, `operator` injects API faults, and `explore` generates and runs scenarios of both.
+//! `up` only builds a topology, and keeps it.
 //! Reading, validation, planning, verdicts and reports are pure.
 //!
 //! Invariants, and who checks them:
@@ -44,6 +45,8 @@ mod spec;
 mod task;
 mod testbed;
 mod trace;
+#[doc(hidden)]
+pub mod up;
 mod validate;
 mod verdict;
 mod workspace;

@@ -100,7 +100,7 @@ impl Scenario {
 
 /// `default_name` serves where the file has none.
 pub(crate) fn read(text: &str, default_name: &str) -> Checked<Scenario> {
-    read_fields(text, default_name).map_err(|mut problem| {
+    read_fields(text, default_name, true).map_err(|mut problem| {
         // Text copied from a web page has them, and no editor shows them.
         let follows_key = |line: &str| {
             line.split_once(":\u{a0}")
@@ -118,7 +118,12 @@ pub(crate) fn read(text: &str, default_name: &str) -> Checked<Scenario> {
     })
 }
 
-fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
+/// For a topology that is only built. The file needs no steps, and those that it has are dropped.
+pub(crate) fn read_without_steps(text: &str) -> Checked<Scenario> {
+    Ok(Scenario { setup: Vec::new(), operator: None, ..read_fields(text, "", false)? })
+}
+
+fn read_fields(text: &str, default_name: &str, has_steps: bool) -> Checked<Scenario> {
     let root = yaml::parse(text)?;
     let fields = root.fields("a scenario", &KEYS)?;
     let string = |node: &Node| node.text().map(|text| text.trim().to_owned());
@@ -146,7 +151,7 @@ fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
         setup: fields.each("setup", step::read_setup)?,
         operator: fields.entry("operator").map(operator::read).transpose()?,
         load: fields.each("load", load::read)?,
-        faults: step::read_all(steps?)?,
+        faults: if has_steps { step::read_all(steps?)? } else { Vec::new() },
         expect: fields.each("expect", |node| Ok(At { line: node.line, value: expectation::read(node)? }))?,
         allow_quorum_loss: fields.or("allowQuorumLoss", false, Node::boolean)?,
         settle_timeout: fields.or("settleTimeout", DEFAULT_SETTLE, Node::duration)?,

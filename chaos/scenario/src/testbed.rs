@@ -33,7 +33,7 @@ use crate::world::say;
 const READY_DEADLINE: Duration = Duration::from_secs(180);
 const LEADER_DEADLINE: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-const API_PORT: u16 = 6443;
+pub(crate) const API_PORT: u16 = 6443;
 const PEER_PORT: u16 = 2380;
 
 #[derive(Debug, Clone)]

@@ -24,7 +24,8 @@ use crate::process::run_words;
 use crate::router::{self, Router};
 
 const NAMESPACE_PREFIX: &str = "quorate-";
-const DIRECTORY_PREFIX: &str = "quorate-lab-";
+#[doc(hidden)]
+pub const DIRECTORY_PREFIX: &str = "quorate-lab-";
 /// The bridge that joins all places.
 pub const FABRIC: &str = "fabric0";
 /// What tests show does not depend on how full the disk of the machine is.
