@@ -31,9 +31,9 @@ define steps
 $(call cargo,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/$@.json
 QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/$@.json $(2)
 endef
-PEER_TIERS = vet peer-servers peer-clients peer-node peer-metallb peer-federation
+PEER_TIERS = vet peer-servers peer-clients peer-envtest peer-node peer-metallb peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long power-cuts zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -203,7 +203,7 @@ robustness: root programs ## etcd's robustness tests on etcd, on two seeded bugs
 scenarios: root build ## The scenarios of examples/chaos/, with reports in the target directory; the upgrade is from UPGRADE_FROM=FILE
 	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images" pause probe busybox nginx redis
 	mkdir -p $(TARGET)/scenarios
-	for name in leader-loss half-broken-leader split-brain node-loss zone-loss cluster-loss redis; do \
+	for name in leader-loss half-broken-leader split-brain node-loss zone-loss cluster-loss redis power-cut; do \
 	  $(BUILT)/quorate-chaos scenario examples/chaos/$$name.yaml --report $(TARGET)/scenarios/$$name.html || exit; \
 	done
 	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \
@@ -214,8 +214,13 @@ zone-survival: root build ## Traefik, a web tier and PostgreSQL under Patroni lo
 	mkdir -p $(TARGET)/scenarios
 	$(BUILT)/quorate-chaos scenario examples/chaos/$@.yaml --report $(TARGET)/scenarios/$@.html
 
+power-cuts: root programs ## Redis loses writes in every power cut without fsync, and in none with it; ROUNDS=10 of each
+	python3 -B tests/chaos/power.py $(QUICK)
+
 scenarios-long: root programs ## Every other fault of scenarios, interrupted runs, and --kubeconfig
 	python3 -B tests/chaos/long.py $(QUICK)
+	python3 -B tests/chaos/holding.py $(QUICK)
+	python3 -B tests/chaos/up.py $(QUICK)
 	unshare --net python3 -B tests/chaos/rehearsal.py $(QUICK)
 	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
 
@@ -284,6 +289,9 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
 	$(TEST_OPTIMISED) --test api_clients -- --include-ignored --peers
+
+peer-envtest: root build ## Of these: controller-runtime's client and cache suites on `quorate envtest`, and its start beside upstream's
+	tests/peers/operators/stand-in/run $(BUILT)/quorate "$$(tests/peers/build kube-apiserver etcd)"
 
 peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd; Prometheus; other CNI plugins, kube-proxy and containerd 2; devices
 	tests/node/run settings $(BUILT)/quorate

@@ -89,7 +89,13 @@ fn problem(cluster: &ClusterInfo, error: &Error) -> Problem {
         _ if says("invalid peer certificate") => {
             // The rest of the text has the current time, which would rewrite the status every second.
             let cause = error.message().split(": ").take(2).collect::<Vec<_>>().join(": ");
-            let next = format!("check the clocks of hub and member, or {}", join_again(cluster));
+            let is_other_ca = says("UnknownIssuer") || says("BadSignature");
+            let suspect = if is_other_ca {
+                "the kubeconfig's certificate-authority-data"
+            } else {
+                "the clocks of hub and member"
+            };
+            let next = format!("check {suspect}, or {}", join_again(cluster));
             Problem::refusal("UntrustedCertificate", format!("{cause}; {next}"))
         }
         _ => Problem::silence(

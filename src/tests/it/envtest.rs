@@ -1,4 +1,4 @@
-//! The directory of `quorate envtest`, used as envtest uses it. `tests/peers/operators/stand_in.py` runs envtest itself.
+//! The directory of `quorate envtest`, used as envtest uses it. `tests/peers/operators/stand-in/run` runs envtest itself.
 
 use std::net::TcpStream;
 use std::path::Path;
