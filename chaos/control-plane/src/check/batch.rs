@@ -38,7 +38,7 @@ pub(super) fn job_counts(history: &History) -> Vec<String> {
     let succeeded: BTreeSet<&str> = succeeded.map(|container| container.uid.as_str()).collect();
     let is_complete = |job: &&Value| condition(job, "Complete").is_some();
     let mut found = Vec::new();
-    for cluster in history.clusters.values() {
+    for (_, cluster) in history.member_clusters() {
         let versions = cluster.changes_of(JOBS).filter_map(|change| change.new.as_deref());
         let complete: BTreeMap<&str, &Value> = versions.filter(is_complete).map(|job| (uid(job), job)).collect();
         for job in complete.into_values() {

@@ -17,7 +17,7 @@ use crate::history::{CLUSTERS, CONFIG_MAPS, HUB, RESTORE_REPORT, Restore};
 use crate::object::{items, text};
 use crate::plan::FaultKind;
 use crate::user::User;
-use crate::workload::adoption::{DATABASE, is_adopted};
+use crate::workload::adoption::{is_adopted, sites};
 use crate::workload::{SHOP, join};
 use crate::world::{Cluster, Context, World};
 
@@ -47,7 +47,7 @@ impl Nemesis<'_> {
     pub(super) async fn rename(&self) -> anyhow::Result<Evidence> {
         let Context { clock, recorder, .. } = &self.world.context;
         let admin = &self.world.clusters[0].admin;
-        let site = self.cluster_running(DATABASE).name;
+        let [site, _] = sites(&self.world.context);
         let has_left = || recorder.cluster(HUB).state.get(CLUSTERS, site).is_none();
 
         let mut is_leaving = false;

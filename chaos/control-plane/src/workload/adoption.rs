@@ -24,6 +24,8 @@ pub(crate) const DATABASE: &str = "existing/db";
 const UPLOADS: &str = "uploads";
 /// How long a user waits for the effect of one step before taking the next.
 const STEP_LIMIT: Duration = Duration::from_secs(30);
+/// How long the Placement selects only the other cluster before it allows the move.
+const PINNED_MAX: Duration = Duration::from_secs(24);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 fn mounting_uploads(mut pod: Value) -> Value {
@@ -70,10 +72,10 @@ fn quota() -> Value {
     object("v1", "ResourceQuota", EXISTING, "pods", json!({"hard": {"pods": "6"}}))
 }
 
-/// By its weights alone, a single replica would leave `home`.
-fn placement(home: &str) -> Value {
+/// By its weights alone, a single replica would go to `away`.
+fn placement(away: &str) -> Value {
     let spec = json!({
-        "strategy": "Divide", "divide": {"clusters": [{"name": home, "weight": 1}, {"name": "*", "weight": 2}]},
+        "strategy": "Divide", "divide": {"clusters": [{"name": away, "weight": 2}, {"name": "*", "weight": 1}]},
         "adopt": true, "autoscaling": "Hub", "quota": "Hub", "ownedFields": "Written", "dependents": "Follow",
         "lostWithoutNodes": true, "failover": {"after": "2s"},
     });
@@ -131,13 +133,16 @@ pub(super) async fn deploy_in_a_member(users: &Users<'_>, random: &Random) -> an
     Ok(())
 }
 
-pub(super) async fn act(users: &Users<'_>, round: u32, random: &Random) -> anyhow::Result<()> {
+/// The cluster in which the application began, and the other.
+pub(crate) fn sites(context: &Context) -> [&'static str; 2] {
     let mut sites = MEMBER_CLUSTERS;
-    sites.sort_by_key(|site| {
-        users.context.recorder.cluster(site).changes_of(CLAIMS).next().map_or(Duration::MAX, |first| first.at)
-    });
-    let [home, away] = sites;
+    sites
+        .sort_by_key(|site| context.recorder.cluster(site).changes_of(CLAIMS).next().map_or(Duration::MAX, |it| it.at));
+    sites
+}
 
+pub(super) async fn act(users: &Users<'_>, round: u32, random: &Random) -> anyhow::Result<()> {
+    let [home, away] = sites(users.context);
     let mut objects = match round {
         0 => Vec::from(application()),
         1 => vec![quota(), autoscaler(), backup()],
@@ -145,7 +150,7 @@ pub(super) async fn act(users: &Users<'_>, round: u32, random: &Random) -> anyho
     };
     if round == 0 {
         let position = *pick(random, &[1, objects.len()]);
-        objects.insert(position, placement(home));
+        objects.insert(position, placement(away));
     }
     for object in objects {
         users.create(object).await?;
@@ -159,7 +164,7 @@ async fn move_and_return(users: &Users<'_>, home: &'static str, away: &str, rand
 
     await_member(users, home, is_adopted).await;
     set(users, "clusters", only(away)).await?;
-    clock.sleep(up_to(random, PAUSE_MAX)).await;
+    clock.sleep(up_to(random, PINNED_MAX)).await;
     set(users, "moveClaims", json!(true)).await?;
     await_member(users, home, |state| state.get(PODS, &format!("{DATABASE}-0")).is_none()).await;
 
