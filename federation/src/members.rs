@@ -273,7 +273,7 @@ impl Registry {
             () = member.left.cancelled() => {}
             () = Box::pin(probe::run(&self, &link, &observed, recorded)) => {}
             () = Box::pin(account::run(&self, &link, &observed)) => {}
-            () = Box::pin(capacity::follow(&self, &rest, &link, &observed)) => {}
+            () = Box::pin(capacity::follow(&rest, &link, &observed)) => {}
             () = Box::pin(report::run(&self, &link, &observed)) => {}
         }
         // The end of a term is no departure.

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::link::Link;
 use super::report::Observed;
-use super::{MemberCluster, Registry};
 use crate::client::{Client, Resource, items, text};
 use crate::cluster::FENCING_LABEL;
 use crate::object::{self, Meta};
@@ -87,9 +86,9 @@ impl<T> Default for Table<T> {
 }
 
 /// Keeps `observed.capacity` current until the future is dropped.
-pub(super) async fn follow(members: &Registry, member: &Client, link: &Link, observed: &Mutex<Observed>) {
+pub(super) async fn follow(member: &Client, link: &Link, observed: &Mutex<Observed>) {
     // Waiting spares the watches a back-off right after the join.
-    drop(members.subscribe().wait_for(|all| all.get(&link.name).is_some_and(MemberCluster::is_reachable)).await);
+    link.opened.cancelled().await;
     let [nodes, pods] = [Resource::new("v1", "nodes", "Node"), Resource::new("v1", "pods", "Pod")]
         .map(|resource| Source { streamed: true, ..Source::new(member, resource) });
     let mut on_node = |event: Event| {

@@ -23,6 +23,8 @@ pub(crate) struct Link {
     pub(super) report_now: Notify,
     /// Notified after each successful probe.
     pub(super) probed: Notify,
+    /// Cancelled when the link first opens.
+    pub(super) opened: CancellationToken,
     pub(super) marks: Mutex<Marks>,
     pub(super) strain: Mutex<Arc<Strain>>,
     reload: AtomicBool,
@@ -62,6 +64,7 @@ impl Link {
             probe_now: Notify::new(),
             report_now: Notify::new(),
             probed: Notify::new(),
+            opened: CancellationToken::new(),
             marks: Mutex::default(),
             strain: Mutex::default(),
             reload: AtomicBool::new(false),
@@ -104,6 +107,7 @@ impl Link {
         let mut state = self.state.lock();
         let broken = state.as_ref().map_or_else(|_| CancellationToken::new(), |open| open.broken.clone());
         *state = Ok(Open { client, broken });
+        self.opened.cancel();
     }
 
     /// Keeps a client that is about to be probed, unless there is one already.

@@ -241,7 +241,8 @@ impl ObjectKey {
     }
 
     pub fn of(kind: &Arc<str>, object: &Value) -> Self {
-        Self::new(kind, text(object, "/metadata/namespace"), text(object, "/metadata/name"))
+        let field = |name: &str| object["metadata"][name].as_str().unwrap_or_default();
+        Self::new(kind, field("namespace"), field("name"))
     }
 
     pub fn of_namespace(name: &str) -> Self {

@@ -16,7 +16,6 @@ use super::kinds::{self, Kind, ObjectKey, within};
 use super::marks::{Marks, Origin};
 use super::render::{self, Target};
 use super::report::State;
-use super::template::remove;
 use super::{FIELD_MANAGER, Hub};
 use crate::client::{Client, Error, items, text};
 use crate::object::Meta;
@@ -123,10 +122,9 @@ impl Observed {
     /// Leaves in `object` what the digest is taken of.
     fn reduce(kind: &Kind, object: &mut Value) -> Result<(Self, String), Error> {
         let meta = Meta::of(object)?;
-        let managers = items(object, "/metadata/managedFields");
         let owners = kind.replicas.iter().flat_map(|pointer| {
             let field = format!("/fieldsV1{}", pointer.replace('/', "/f:"));
-            managers.iter().filter(move |entry| entry.pointer(&field).is_some())
+            items(object, "/metadata/managedFields").iter().filter(move |entry| entry.pointer(&field).is_some())
         });
         let owners: Vec<&str> = owners.map(|entry| text(entry, "/manager")).collect();
         let replicas = kind.replicas.as_ref().and_then(|pointer| object.pointer(pointer)?.as_u64());
@@ -148,8 +146,13 @@ impl Observed {
         if kind.merges_status || kind.definition.is_some() || &*kind.id == kinds::QUOTA {
             observed.status = object["status"].take();
         }
-        for pointer in ["/status", "/metadata/managedFields", "/metadata/resourceVersion", "/metadata/generation"] {
-            remove(object, pointer);
+        if let Some(fields) = object.as_object_mut() {
+            fields.remove("status");
+        }
+        if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+            for field in ["managedFields", "resourceVersion", "generation"] {
+                metadata.remove(field);
+            }
         }
         let content = object.to_string();
         observed.digest = digest(&content);
@@ -185,6 +188,8 @@ pub(super) struct Entry {
     pub surplus: Option<Surplus>,
     /// The resourceVersion that a write without an answer had as its precondition. It may land until that has changed.
     pub unanswered: Option<Box<str>>,
+    /// The latest list of its kind has shown an object of this name.
+    pub is_listed: bool,
     pub busy: bool,
     pub failures: u32,
     pub written: Option<Instant>,
@@ -282,6 +287,12 @@ impl Copies {
                 self.retries.remove(&(later, key.clone()));
             }
             self.retries.insert((at, key.clone()));
+        }
+    }
+
+    pub(super) fn begin_list(&mut self, kind: &str) {
+        for (_, entry) in self.entries.iter_mut().filter(|(key, _)| &*key.kind == kind) {
+            entry.is_listed = false;
         }
     }
 
@@ -451,10 +462,15 @@ impl Link {
     pub(super) fn observe(&self, kind: &Kind, mut object: Value, exists: bool, listed: bool) {
         let key = ObjectKey::of(&kind.id, &object);
         let is_marked = self.is_source_of(&key, &object);
-        // What was seen before stays, and its resourceVersion fails the precondition of any write.
-        let Ok((mut observed, content)) = Observed::reduce(kind, &mut object) else { return };
-        let (uid, revision) = (digest(&observed.uid), observed.resource_version.parse().unwrap_or(u64::MAX));
+        let reduced = Observed::reduce(kind, &mut object);
         let copies = &mut *self.copies.lock();
+        let Ok((mut observed, content)) = reduced else {
+            // What was seen before stays, and its resourceVersion fails the precondition of any write.
+            copies.entries.entry(key).and_modify(|entry| entry.is_listed |= listed);
+            return;
+        };
+        let uid = digest(&observed.uid);
+        let revision = observed.resource_version.parse().unwrap_or(u64::MAX);
         let entry = match copies.entries.get_mut(&key) {
             Some(entry) if revision < entry.revision && !listed => return,
             Some(entry) => entry,
@@ -462,6 +478,7 @@ impl Link {
             None => return,
         };
         entry.revision = revision;
+        entry.is_listed |= listed;
         if !exists || !is_marked && entry.known_uid != uid {
             return self.forget(copies, &key);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::render::{Adaptation, Target};
+use super::render::{Adaptation, Rendered, Target};
 use super::template::Template;
 use crate::placement::behaviour::Behaviour;
 use crate::placement::health_rule;
@@ -60,6 +60,7 @@ impl Inputs<'_> {
                 adopt: policy.spec.adopt || template.key.is_default_account(),
                 at_most_one: record.lease_seconds.is_some(),
                 dependency: false,
+                rendered: Rendered::default(),
                 adaptation: Adaptation {
                     health_rule: health_rule.clone(),
                     mirrors: mirrors.map(|rule| rule.mirror.clone()).collect(),

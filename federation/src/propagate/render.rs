@@ -1,6 +1,6 @@
 //! Renders the copy for one cluster from a template, and compares it with what the cluster has.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use quorate_api::patch::json_patch;
 use quorate_api::quota::Amounts;
@@ -50,6 +50,8 @@ pub(super) const ANNOTATIONS: [&str; 12] = [
     ORDINAL_OFFSET,
     FALLBACK_ANNOTATION,
 ];
+/// A target that this many clusters share keeps its rendered copy. For fewer, the memory would not pay.
+const SHARED_MIN: usize = 16;
 const EXTERNAL_IPS: &str = "/spec/externalIPs";
 
 /// Everything that determines one copy.
@@ -71,6 +73,17 @@ pub(super) struct Target {
     /// A Namespace or definition that other copies need. The member's own will do as well.
     pub dependency: bool,
     pub adaptation: Adaptation,
+    pub rendered: Rendered,
+}
+
+/// The copy and its hash, once [`verify`] has needed them. They follow from the rest of the target, and so never differ.
+#[derive(Debug, Default)]
+pub(super) struct Rendered(OnceLock<Option<(Value, u64)>>);
+
+impl PartialEq for Rendered {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
 }
 
 /// How a copy differs from its template for the sake of the application around it.
@@ -196,10 +209,15 @@ pub(super) fn seal(body: &mut Value) -> u64 {
 }
 
 /// The hash of the target's copy, if the member's object has all of it.
-pub(super) fn verify(hub: &str, target: &Target, live: &Value) -> Option<u64> {
-    let mut body = render(hub, target).ok()?;
-    let hash = seal(&mut body);
-    contains(live, &body).then_some(hash)
+pub(super) fn verify(hub: &str, target: &Arc<Target>, live: &Value) -> Option<u64> {
+    let unshared = Rendered::default();
+    let cache = if Arc::strong_count(target) >= SHARED_MIN { &target.rendered } else { &unshared };
+    let rendered = cache.0.get_or_init(|| {
+        let mut body = render(hub, target).ok()?;
+        let hash = seal(&mut body);
+        Some((body, hash))
+    });
+    rendered.as_ref().filter(|(body, _)| contains(live, body)).map(|(_, hash)| *hash)
 }
 
 fn set_replicas(template: &Template, body: &mut Value, replicas: u32) -> Result<(), String> {

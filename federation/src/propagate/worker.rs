@@ -140,23 +140,23 @@ async fn watch_copies(link: &Link, kind: Arc<Kind>) {
     let pace = Some(Arc::clone(&link.hub.pace));
     let source =
         Source { streamed: true, pace, ..Source::new(&link.rest, kind.resource.clone()).labels(MANAGED_LABEL) };
-    // The keys of the list that is being read.
-    let mut listed = Some(BTreeSet::new());
+    link.copies.lock().begin_list(&kind.id);
+    let mut is_listing = true;
+
     let mut sink = |event| match event {
-        Event::Changed(object) => {
-            if let Some(listed) = &mut listed {
-                listed.insert(ObjectKey::of(&kind.id, &object));
-            }
-            link.observe(&kind, object, true, listed.is_some());
-        }
+        Event::Changed(object) => link.observe(&kind, object, true, is_listing),
         Event::Deleted(object) => link.observe(&kind, object, false, false),
-        Event::Listed(_) => end_list(link, &kind, &listed.take().unwrap_or_default(), Listing::Done),
+        Event::Listed(_) => {
+            is_listing = false;
+            end_list(link, &kind, Listing::Done);
+        }
         // The watch resumes where it broke off.
-        Event::Failed(error) if error.is_no_answer() && listed.is_none() => {}
+        Event::Failed(error) if error.is_no_answer() && !is_listing => {}
         Event::Failed(error) => {
-            listed = Some(BTreeSet::new());
+            link.copies.lock().begin_list(&kind.id);
+            is_listing = true;
             if error.is_not_found() {
-                return end_list(link, &kind, &BTreeSet::new(), Listing::Failed(error));
+                return end_list(link, &kind, Listing::Failed(error));
             }
             let listing = if matches!(error.code(), None | Some(410 | 429)) {
                 Listing::Outstanding
@@ -171,9 +171,9 @@ async fn watch_copies(link: &Link, kind: Arc<Kind>) {
     watcher::run(&source, &mut sink).await;
 }
 
-fn end_list(link: &Link, kind: &Kind, listed: &BTreeSet<ObjectKey>, listing: Listing) {
+fn end_list(link: &Link, kind: &Kind, listing: Listing) {
     let copies = &mut *link.copies.lock();
-    let absent = copies.entries.iter_mut().filter(|(key, _)| key.kind == kind.id && !listed.contains(*key));
+    let absent = copies.entries.iter_mut().filter(|(key, entry)| key.kind == kind.id && !entry.is_listed);
     let absent: Vec<_> = absent
         .map(|(key, entry)| {
             entry.revision = 0;

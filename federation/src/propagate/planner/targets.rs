@@ -15,7 +15,7 @@ use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Kept, Otherwise, Step, Want};
 use crate::propagate::placing::{self, Destination};
-use crate::propagate::render::{Adaptation, Target};
+use crate::propagate::render::{Adaptation, Rendered, Target};
 use crate::propagate::rollout::revision::key_of;
 use crate::propagate::shares;
 use crate::propagate::template::Template;
@@ -43,6 +43,7 @@ fn dependency(template: &Arc<Template>, decision: &Arc<str>, adopt: bool) -> Tar
         adopt,
         at_most_one: false,
         dependency: true,
+        rendered: Rendered::default(),
         adaptation: Adaptation::default(),
     }
 }

@@ -24,8 +24,21 @@ fn settings() -> Target {
         adopt: false,
         at_most_one: false,
         dependency: false,
+        rendered: render::Rendered::default(),
         adaptation: render::Adaptation::default(),
     }
+}
+
+#[test]
+fn each_cluster_that_shares_a_target_is_verified_by_its_own_copy() {
+    let targets = vec![Arc::new(settings()); 100];
+    let mut copy = render::render("hub", &targets[0]).unwrap();
+    let hash = render::seal(&mut copy);
+    assert_eq!(render::verify("hub", &targets[0], &copy), Some(hash));
+
+    copy["data"]["a"] = json!("drifted");
+    assert_eq!(render::verify("hub", &targets[1], &copy), None);
+    assert_eq!(*targets[0], settings(), "a new plan must not count as a change");
 }
 
 /// The writes that reach a member whose copy differs from the template and was written at `revision`.
