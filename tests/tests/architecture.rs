@@ -299,6 +299,20 @@ fn files_stay_below_their_bound() {
     assert_eq!(long, Vec::<String>::new(), "split what is more than one idea");
 }
 
+#[test]
+fn placement_decides_without_locks_clocks_or_requests() {
+    let home = repository().join("federation/src/propagate");
+    let modules = ["fit", "homes", "moving", "next_record", "placing", "shares"];
+    let files = modules.map(|module| home.join(format!("{module}.rs")));
+
+    for path in files.into_iter().chain(rust_files_below(&home.join("homes"))) {
+        let words = words_of_code(&std::fs::read_to_string(&path).unwrap());
+        for word in ["lock", "await", "clock", "Hub", "Link", "Store"] {
+            assert!(!words.contains(word), "{} uses {word}", path.display());
+        }
+    }
+}
+
 /// Controllers meet in the objects that they write: what two of them need is a module of its own.
 #[test]
 fn no_controller_knows_another() {
