@@ -83,7 +83,7 @@ spec:
                 type: object
                 additionalProperties: {type: string}
               outdated:
-                description: For each workload, the clusters that it has moved out of and that may still have its claims.
+                description: By claim, or by the workload that makes it, the clusters in which it is outdated.
                 type: object
                 additionalProperties: {type: array, items: {type: string}}
               overflow:

@@ -120,7 +120,9 @@ struct Dirty {
     statuses: BTreeSet<ObjectKey>,
     reports: BTreeSet<Arc<str>>,
     policy_statuses: BTreeSet<PolicyName>,
-    /// The clusters whose health, labels or taints have changed.
+    /// A cluster's health, labels or taints have changed.
+    fleet: bool,
+    /// The clusters that have other labels, or were lost, paused or resumed. Nothing else of a Cluster is in a target.
     clusters: BTreeSet<String>,
 }
 

@@ -5,13 +5,17 @@ use std::ops::{Deref, Not};
 
 use serde::{Deserialize, Serialize};
 
+use super::behaviour::Behaviour;
 use super::decide::{Note, decide_in_groups, pinned_note};
 use super::decision::{Assignment, Decision};
 use super::fleet::Fleet;
 use super::groups::{self, Overflow};
 use super::limits::Limits;
-use super::policy::{Policy, Selection};
+use super::policy::Policy;
 use super::rollout::Progress;
+
+/// Begins the name of a claim as an object.
+pub(crate) const CLAIM_PREFIX: &str = "persistentvolumeclaim/";
 
 /// Objects are named as `KIND/NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +52,7 @@ pub(crate) struct Record {
     /// The ID of each cluster that is a home, by which the homes follow a rename.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: BTreeMap<String, String>,
-    /// For each workload, the clusters that it has moved out of and that may still have its claims.
+    /// For each mounted claim, and each workload that makes its own: the clusters that may have an outdated one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outdated: BTreeMap<String, BTreeSet<String>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -163,7 +167,7 @@ impl Record {
     pub(crate) fn advance(
         &self,
         policy: &Policy,
-        groups: &[Selection],
+        behaviour: &Behaviour,
         fleet: &Fleet,
         objects: &[Stateful],
     ) -> (Self, Vec<Note>) {
@@ -185,19 +189,19 @@ impl Record {
             }
             immovable.push(stateful.object.clone());
         }
-        let (mut decision, mut notes) = decide_in_groups(policy, groups, &inherited, fleet, &immovable);
+        let (mut decision, mut notes) =
+            decide_in_groups(policy, &behaviour.cluster_groups, &inherited, fleet, &immovable);
         if decision.divided {
             pin_followers(policy, objects, &mut decision, &mut notes);
         }
-        let only_holds = !has_old_pins && objects.iter().any(|it| it.is_held);
+        let only_holds = policy.spec.move_claims && !has_old_pins && objects.iter().any(|it| it.is_held);
         if only_holds && let Some(index) = notes.iter().rposition(|note| note.reason == "ClaimsPinned") {
             notes.remove(index);
         }
-        let keeps_limits = decision.divided && decision.clusters == self.clusters && self.rebalance == policy.rebalance;
         let overflow = if notes.iter().any(|note| note.reason == "NoCluster") {
             self.overflow.clone()
         } else {
-            groups::overflow(&policy.spec, groups, fleet, &decision.clusters)
+            groups::overflow(&policy.spec, &behaviour.cluster_groups, fleet, &decision.clusters)
         };
         let mut diverted = self.diverted.clone();
         diverted.retain(|_, diversion| decision.divided && decision.assigns(&diversion.to));
@@ -207,11 +211,22 @@ impl Record {
             awaits_move_claims: (!policy.spec.move_claims || only_holds) && !decision.pinned.is_empty(),
             stateful: objects.iter().filter(|it| !it.is_presumed).map(|it| it.object.clone()).collect(),
             ordinal_blocks: self.ordinal_blocks.clone(),
-            limits: if keeps_limits { self.limits.clone() } else { BTreeMap::new() },
+            limits: self.kept_limits(&decision, behaviour),
             decision,
             ..Self::default()
         };
         (self.hand_on(next), notes)
+    }
+
+    /// Limits that are raised as capacity returns outlast a change of the other clusters.
+    fn kept_limits(&self, next: &Decision, behaviour: &Behaviour) -> BTreeMap<String, Limits> {
+        let is_valid = next.clusters == self.clusters || behaviour.places_by_fit();
+        let mut kept = self.limits.clone();
+        kept.retain(|_, limits| {
+            limits.retain(|cluster, _| next.assigns(cluster));
+            is_valid && next.divided && next.rebalance == self.rebalance && !limits.is_empty()
+        });
+        kept
     }
 
     pub(crate) fn assign_ordinal_blocks(&mut self) {
@@ -232,7 +247,8 @@ impl Record {
                 next.retained.insert(object.clone(), home.to_vec());
             }
         }
-        let outdated = self.outdated.iter().filter(|(object, _)| next.home(object).is_some());
+        let outdated =
+            self.outdated.iter().filter(|(object, _)| object.starts_with(CLAIM_PREFIX) || next.home(object).is_some());
         next.outdated = outdated.map(|(object, clusters)| (object.clone(), clusters.clone())).collect();
         next
     }
@@ -290,7 +306,7 @@ mod tests {
         let mut record = Record::deserialize(&stored).unwrap();
         for (request, home) in [("", "eu"), ("", "eu"), ("now", "us")] {
             policy.rebalance = request.to_owned();
-            record = record.advance(&policy, &[], &fleet, &objects).0;
+            record = record.advance(&policy, &Behaviour::default(), &fleet, &objects).0;
             assert_eq!(record.home("statefulset.apps/db").unwrap()[0].name, home);
         }
     }

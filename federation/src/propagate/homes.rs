@@ -67,9 +67,12 @@ fn mounts(template: &Template) -> impl Iterator<Item = &str> {
     usage::mounted_claims(&template.kind.id, &template.body)
 }
 
+fn makes_claims(template: &Template) -> bool {
+    template.kind.definition.is_some() || !template.body["spec"]["volumeClaimTemplates"].is_null()
+}
+
 fn uses(template: &Template, claim: &str) -> bool {
-    let has_own = template.kind.definition.is_some() || !template.body["spec"]["volumeClaimTemplates"].is_null();
-    mounts(template).any(|mounted| mounted == claim) || has_own && is_claim_of(claim, &template.key.name)
+    mounts(template).any(|mounted| mounted == claim) || makes_claims(template) && is_claim_of(claim, &template.key.name)
 }
 
 /// The clusters of a home that get pods under the record's strategy, or all of them if none does.
@@ -132,25 +135,38 @@ impl Situation<'_> {
             let object = template.key.to_string();
             let inherited = objects.get(&object).and_then(|it| it.home.clone());
             let placed = inherited.as_deref().or(self.previous.placed(&object));
-            let mut is_held = false;
-            let home = if self.policy.spec.move_claims {
-                let followed = self.follow_move(template, &users);
-                let wanted = followed.as_deref().unwrap_or(&self.next.clusters);
-                let kept = self.follow_held(template, &held).or_else(|| {
-                    let (home, note) = self.avoid_outdated(template, placed?, wanted)?;
-                    self.register(template, &home, &mut held);
-                    review.held.push(note);
-                    Some(home)
-                });
-
-                is_held = kept.is_some();
-                if !self.runs_everywhere(template) {
-                    self.register(template, kept.as_deref().unwrap_or(wanted), &mut users);
-                }
-                Ok(kept.or(followed))
+            let is_follower = mounts(template).any(|claim| users.contains_key(claim));
+            let may_move = self.policy.spec.move_claims;
+            let otherwise = if may_move { &self.next.clusters[..] } else { placed.unwrap_or_default() };
+            let mut home = if may_move {
+                Ok(self.follow_move(template, &users))
             } else {
                 self.stay(template, placed, &mut users, &mut review)
             };
+
+            let mut is_held = false;
+            if let Ok(home) = &mut home {
+                let kept = self.follow_held(template, &held).or_else(|| {
+                    let present =
+                        placed.map(names).or_else(|| self.latest_claims(template).filter(|_| !is_follower))?;
+                    let (kept, note) = self.avoid_outdated(template, &present, home.as_deref().unwrap_or(otherwise))?;
+                    self.register(template, &kept, &mut held);
+                    review.held.push(note);
+                    Some(kept)
+                });
+
+                is_held = kept.is_some();
+                *home = kept.or(home.take());
+                if !self.runs_everywhere(template) {
+                    self.register(template, home.as_deref().unwrap_or(otherwise), &mut users);
+                }
+            }
+
+            // A pin would take everything under the Lease along.
+            let is_outside = home.iter().flatten().flatten().all(|it| !self.previous.assigns(&it.name));
+            if is_held && placed.is_none() && is_outside && self.previous.lease_seconds.is_some() {
+                home = review.held.last().cloned().map_or(home, Err);
+            }
 
             let home = home.unwrap_or_else(|note| {
                 review.blocked.insert(template.key.clone(), note);

@@ -75,14 +75,16 @@ impl Inputs<'_> {
         let (mut record, mut notes) = self.advance();
         situation.record_outdated(templates, &mut record);
         let warnings = situation.reuse_warnings(templates, &record);
-        notes.extend(review.held.drain(..).take(HELD_NOTES_MAX));
+        notes.extend(
+            review.held.drain(..).filter(|note| review.blocked.values().all(|it| it != note)).take(HELD_NOTES_MAX),
+        );
 
         Outcome { record, notes, review, warnings }
     }
 
     /// If no cluster has nodes, the copies wait for them in the members.
     fn advance(&self) -> (Record, Vec<Note>) {
-        let advance = |fleet| self.previous.advance(self.policy, &self.behaviour.cluster_groups, fleet, &self.stateful);
+        let advance = |fleet| self.previous.advance(self.policy, self.behaviour, fleet, &self.stateful);
         let serving = self.serving.map(advance).filter(|(_, notes)| notes.iter().all(|it| it.reason != "NoCluster"));
         let (record, mut notes) = serving.unwrap_or_else(|| advance(self.fleet));
 

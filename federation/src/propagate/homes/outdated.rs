@@ -6,18 +6,33 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Clusters, Situation, mounts, names, running_in, uses};
+use super::{Clusters, Situation, makes_claims, mounts, names, running_in, uses};
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::Assignment;
-use crate::placement::record::Record;
+use crate::placement::record::{CLAIM_PREFIX, Record};
 use crate::propagate::shares;
 use crate::propagate::template::Template;
 
+/// Its entries in [`Record::outdated`]. A claim that is mounted by name outlives the workload, and so has its own.
+fn keys(template: &Template) -> impl Iterator<Item = String> {
+    let own = makes_claims(template).then(|| template.key.to_string());
+    mounts(template).map(|claim| format!("{CLAIM_PREFIX}{claim}")).chain(own)
+}
+
 impl Situation<'_> {
+    /// A policy that takes the workload over inherits what its predecessor knows.
     fn recorded_outdated(&self, template: &Template) -> Clusters {
         let object = template.key.to_string();
-        let others = self.records.iter().copied().filter(|_| self.previous.home(&object).is_none());
-        others.chain([self.previous]).filter_map(|record| record.outdated.get(&object)).flatten().cloned().collect()
+        let mut records = [self.previous].into_iter().chain(self.records.iter().copied());
+        let record = records.find(|record| record.home(&object).is_some()).unwrap_or(self.previous);
+        keys(template).filter_map(|key| record.outdated.get(&key)).flatten().cloned().collect()
+    }
+
+    /// Where the data of a new workload is, if an earlier one has left its claims outdated somewhere.
+    pub(super) fn latest_claims(&self, template: &Template) -> Option<Clusters> {
+        let outdated = Some(self.recorded_outdated(template)).filter(|clusters| !clusters.is_empty())?;
+        let others = self.sites.keys().filter(|it| !outdated.contains(*it) && self.may_have_claims(template, it));
+        Some(others.cloned().collect())
     }
 
     fn may_have_claims(&self, template: &Template, cluster: &str) -> bool {
@@ -37,20 +52,20 @@ impl Situation<'_> {
     pub(super) fn avoid_outdated(
         &self,
         template: &Template,
-        placed: &[Assignment],
+        placed: &Clusters,
         wanted: &[Assignment],
     ) -> Option<(Vec<Assignment>, Note)> {
         let is_allowed = self.behaviour.reuse_claims || quorate_env::bugs::happens("move-reuses-outdated-claim");
-        let adds_duplicate = !self.next.divided && names(placed).is_subset(&names(wanted));
+        let adds_duplicate = !self.next.divided && placed.is_subset(&names(wanted));
         if is_allowed || !self.is_upgraded || adds_duplicate || template.finished || self.runs_everywhere(template) {
             return None;
         }
 
         // An earlier release recorded only that the namespace was there.
-        let mut outdated = &self.recorded_outdated(template) | &(&self.previous.former - &names(placed));
+        let mut outdated = &self.recorded_outdated(template) | &(&self.previous.former - placed);
         outdated.retain(|it| self.may_have_claims(template, it) && !self.still_runs(template, it));
         let cluster = self.running(template, wanted).into_iter().find(|it| outdated.contains(it))?;
-        let present = &names(placed) - &outdated;
+        let present = placed - &outdated;
         if !present.iter().any(|it| self.may_have_written(template, it) && self.sites.contains_key(it)) {
             return None;
         }
@@ -77,22 +92,34 @@ impl Situation<'_> {
 
     /// Notes in `record` the clusters that each workload has left, for as long as they may have its claims.
     pub(in crate::propagate) fn record_outdated(&self, templates: &[Arc<Template>], record: &mut Record) {
-        for template in templates.iter().filter(|_| self.is_upgraded) {
+        let mut in_use = Vec::new();
+        let mut found: BTreeMap<String, Clusters> = BTreeMap::new();
+        for template in templates.iter().filter(|it| self.is_upgraded && !it.finished && !self.runs_everywhere(it)) {
             let object = template.key.to_string();
             let running = |record: &Record| Some(running_in(template, record.home(&object)?, record));
             let Some(present) = running(record) else { continue };
             let before = [self.previous].into_iter().chain(self.records.iter().copied()).find_map(running);
-            let returning = self.previous.former.iter().filter(|it| !record.former.contains(*it)).cloned();
+            let former =
+                self.previous.former.iter().filter(|it| self.bound(it).is_some() || !record.former.contains(*it));
 
             let mut left = self.recorded_outdated(template);
-            left.extend(before.into_iter().flatten().chain(returning));
-            left.retain(|it| {
-                !present.contains(it) && (self.may_have_written(template, it) || self.still_runs(template, it))
-            });
-
-            record.outdated.remove(&object);
-            record.outdated.extend((!left.is_empty() && !template.finished).then_some((object, left)));
+            left.extend(before.into_iter().flatten().chain(former.cloned()));
+            left.retain(|it| self.may_have_written(template, it) || self.still_runs(template, it));
+            for key in keys(template) {
+                found.entry(key.clone()).or_default().extend(left.iter().cloned());
+                in_use.push((key, present.clone()));
+            }
         }
+
+        for (key, present) in in_use {
+            found.entry(key).and_modify(|left| left.retain(|cluster| !present.contains(cluster)));
+        }
+        for (key, left) in &mut record.outdated {
+            let Some(claim) = key.strip_prefix(CLAIM_PREFIX) else { continue };
+            left.retain(|cluster| self.bound(cluster).is_none_or(|bound| bound.contains_key(claim)));
+        }
+        record.outdated.append(&mut found);
+        record.outdated.retain(|_, left| !left.is_empty());
     }
 
     /// Warnings about the claims that an earlier move left behind, and that a workload returns to under `record`.

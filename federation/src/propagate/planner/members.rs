@@ -139,9 +139,8 @@ impl Planner {
         {
             self.dirty_all_namespaces();
         } else {
-            self.dirty.clusters.extend(
-                self.inputs.fleets.all.changed(&all).chain(self.inputs.fleets.serving.changed(&serving)).cloned(),
-            );
+            let fleets = &self.inputs.fleets;
+            self.dirty.fleet |= fleets.all.changed(&all).chain(fleets.serving.changed(&serving)).next().is_some();
         }
         self.inputs.fleets.all.update(all);
         self.inputs.fleets.serving.update(serving);
@@ -150,7 +149,7 @@ impl Planner {
     /// Any decision may turn to a changed cluster. Unless one does, only the copies there are planned.
     pub(super) fn plan_changed_clusters(&mut self) {
         let clusters = std::mem::take(&mut self.dirty.clusters);
-        if clusters.is_empty() {
+        if !std::mem::take(&mut self.dirty.fleet) && clusters.is_empty() {
             return;
         }
 
@@ -258,7 +257,8 @@ impl Planner {
             self.inputs.hub.mark(|dirty| dirty.claims = true);
             self.dirty.reports.extend(self.inputs.units.keys().cloned());
         }
-        if peer.follow_pause() {
+        let is_lost = old.is_reachable() && !member.is_reachable();
+        if peer.follow_pause() || is_lost || old.cluster.metadata.labels != member.cluster.metadata.labels {
             self.dirty.clusters.insert(name.to_owned());
         }
         peer.reachable.send_if_modified(|was| std::mem::replace(was, member.is_reachable()) != *was);

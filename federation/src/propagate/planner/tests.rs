@@ -716,4 +716,8 @@ async fn a_change_in_one_cluster_replans_only_its_copies() {
     lab.settle().await;
     lab.lost.insert("us");
     assert_eq!(lab.replanned(), in_us, "an outage");
+
+    lab.settle().await;
+    lab.statuses["eu"]["free"] = json!({"cpu": "1", "memory": "1Gi"});
+    assert_eq!(lab.replanned(), (0, Vec::new()), "a change that no target depends on");
 }

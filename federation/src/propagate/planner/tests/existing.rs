@@ -264,6 +264,21 @@ async fn a_claim_stays_outdated_through_a_division_a_failover_a_rename_and_anoth
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_claim_stays_outdated_for_later_workloads_and_without_move_claims() {
+    let mut lab = moved().await;
+    lab.hub.set("deployments", "shop", "web", None);
+    lab.place("shop", moving_to("eu")).await;
+    assert_eq!(back_up(&mut lab).await, [0, 6]);
+
+    let mostly_us = with(divided(), "divide", json!({"clusters": [{"name": "eu"}, {"name": "us", "weight": 2}]}));
+    lab.place("shop", with(mostly_us.clone(), "moveClaims", json!(true))).await;
+    lab.place("shop", mostly_us).await;
+    create(&lab.hub, "StatefulSet", "db", json!({"replicas": 3}));
+    lab.settle().await;
+    assert_eq!(lab.copies("statefulsets", "db"), [Some(0), Some(3)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_move_can_be_reversed_while_the_old_copy_runs() {
     let mut lab = moving().await;
     lab.place("shop", moving_to("eu")).await;
