@@ -10,6 +10,7 @@ load:
   contains: OK
   readBack: [redis-cli, get, "order-{id}"]
   pods: app=redis
+  timeout: 10s
 faults:
 - wait: 3s
 - {kill: node, for: 2s}

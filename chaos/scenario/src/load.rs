@@ -7,17 +7,18 @@ use std::collections::BTreeSet;
 use std::thread::Scope;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::AttachParams;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
+use quorate_lab::await_until::await_until;
 use quorate_lab::interrupt;
 use quorate_reflector::client::{self, escape, text};
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use self::socket::{Client, MAX_BODY_BYTES};
+use self::socket::{Client, MAX_BODY_BYTES, is_timeout, timed_out};
 use crate::api::Api;
 use crate::observe::{matches, ready_pods};
 use crate::recording::{LostWrite, Request, Writes};
@@ -117,20 +118,6 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Why the write of this id cannot be read, if it cannot. It is tried again, since a replica may lag.
-    fn misses(&self, id: &str) -> Option<String> {
-        let (probe, mut why) = (self.load.read_back.as_ref()?, String::new());
-        for attempt in 0..READ_ATTEMPTS {
-            std::thread::sleep(if attempt == 0 { Duration::ZERO } else { READ_PAUSE });
-            match self.send(probe, attempt, id) {
-                Ok(answer) if answer.contains(id) => return None,
-                Ok(answer) => why = format!("the read gave {:?}", answer.chars().take(60).collect::<String>()),
-                Err(error) => why = format!("{error:#}"),
-            }
-        }
-        Some(why)
-    }
-
     /// Nodes take turns. Clients on a node that is down or cut off would say nothing about the application.
     fn on_a_node<T>(&self, number: usize, request: impl FnOnce(&Client<'_>) -> Result<T>) -> Result<T> {
         let mut client = Client::new(self.world.scenario.namespace(), self.load.timeout);
@@ -161,9 +148,7 @@ impl<'a> Sender<'a> {
             Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
         let outcome = self.api.handle.block_on(Clock::real().timeout(self.load.timeout, exec));
-        outcome
-            .unwrap_or_else(|_| Err(anyhow!("no exit within {:?}", self.load.timeout)))
-            .with_context(|| format!("in {name}"))
+        outcome.unwrap_or_else(|_| Err(timed_out("exit", self.load.timeout))).with_context(|| format!("in {name}"))
     }
 
     fn write(&self, number: usize, each_member: bool) -> Result<()> {
@@ -213,11 +198,52 @@ pub(crate) fn read_back(world: &World<'_>) -> Result<Writes> {
 
 fn lost_by_application(world: &World<'_>, written: &[(usize, String, f64)]) -> Result<Vec<LostWrite>> {
     let lost = |(index, id, time): &(usize, String, f64)| {
-        let why = interrupt::check().ok().and_then(|()| Sender::new(world, *index, 0).misses(id))?;
-        let name = format!("{id} of {} ({why})", world.scenario.load[*index].name);
-        Some(LostWrite { name, acknowledged: *time, member: String::new() })
+        let sender = Sender::new(world, *index, 0);
+        let probe = sender.load.read_back.as_ref().context("the load has no `readBack`")?;
+        let why = why_missing(id, world.scenario.settle_timeout, |attempt| sender.send(probe, attempt, id))?;
+
+        let name = why.map(|why| format!("{id} of {} ({why})", sender.load.name));
+        anyhow::Ok(name.map(|name| LostWrite { name, acknowledged: *time, member: String::new() }))
     };
+
     let shares: Vec<_> = written.chunks(written.len().div_ceil(READERS).max(1)).collect();
-    let found = on_each(&shares, |share| Ok(share.iter().filter_map(lost).collect::<Vec<_>>()))?;
-    interrupt::check().map(|()| found.concat())
+    let found = on_each(&shares, |share| share.iter().map(lost).collect::<Result<Vec<_>>>());
+    interrupt::check()?;
+    Ok(found?.into_iter().flatten().flatten().collect())
+}
+
+/// None if the write is there. It is read again, since a replica may lag. A read that times out shows nothing either way.
+fn why_missing(id: &str, deadline: Duration, read: impl Fn(usize) -> Result<String>) -> Result<Option<String>> {
+    let mut why = None;
+
+    for attempt in 0..READ_ATTEMPTS {
+        std::thread::sleep(if attempt == 0 { Duration::ZERO } else { READ_PAUSE });
+        let answer = await_until(&format!("the read of {id}"), deadline, || match read(attempt) {
+            Err(error) if is_timeout(&error) => Err(error),
+            answer => Ok(Some(answer)),
+        })?;
+
+        why = Some(match answer {
+            Ok(answer) if answer.contains(id) => return Ok(None),
+            Ok(answer) => format!("the read gave {:?}", answer.chars().take(60).collect::<String>()),
+            Err(error) => format!("{error:#}"),
+        });
+    }
+
+    Ok(why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_that_times_out_does_not_show_a_lost_write() {
+        let slow = |_| Err(timed_out("exit", Duration::from_secs(5)).context("in db-0"));
+        let error = why_missing("1x", Duration::ZERO, slow).unwrap_err();
+        assert_eq!(error.to_string(), "the read of 1x: not within 0ns: in db-0: no exit within 5s");
+
+        let why = why_missing("1x", Duration::ZERO, |_| Ok(String::new())).unwrap();
+        assert_eq!(why.as_deref(), Some("the read gave \"\""));
+    }
 }

@@ -84,7 +84,7 @@ impl<'a> Client<'a> {
 
     fn explain(&self, error: std::io::Error) -> anyhow::Error {
         match error.kind() {
-            ErrorKind::TimedOut | ErrorKind::WouldBlock => anyhow!("no answer within {:?}", self.timeout),
+            ErrorKind::TimedOut | ErrorKind::WouldBlock => timed_out("answer", self.timeout),
             _ => error.into(),
         }
     }
@@ -121,6 +121,14 @@ impl<'a> Client<'a> {
         let outcome = handle.block_on(Clock::real().timeout(self.left(), work));
         outcome.unwrap_or_else(|_| Err(self.explain(ErrorKind::TimedOut.into())))
     }
+}
+
+pub(super) fn timed_out(awaited: &str, timeout: Duration) -> anyhow::Error {
+    std::io::Error::new(ErrorKind::TimedOut, format!("no {awaited} within {timeout:?}")).into()
+}
+
+pub(super) fn is_timeout(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == ErrorKind::TimedOut)
 }
 
 async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: http::Request<String>) -> Result<String> {
