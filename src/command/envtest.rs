@@ -22,6 +22,8 @@ use crate::run::control_plane::{ControlPlane, Membership};
 
 /// A member's flags that the stand-in sets itself, or would not act on.
 const NOT_SHARED: [&str; 3] = ["listen", "manifests", "virtual-ip"];
+/// Suites count on `kubernetes` being the only Service.
+const DNS_SERVICE: &str = "/api/v1/namespaces/kube-system/services/kube-dns";
 
 #[derive(Debug, Args)]
 pub(crate) struct Envtest {
@@ -118,7 +120,7 @@ async fn api_server(words: &[String], env: &Env) -> anyhow::Result<()> {
         tls.cert_resolver = certificate;
 
         member.ready().await?;
-        check_apis(&member, &translation.apis, env).await?;
+        prepare_api(&member, &translation.apis, env).await?;
         member.server.serve(listener, tls).await;
         Ok(())
     };
@@ -132,9 +134,10 @@ async fn api_server(words: &[String], env: &Env) -> anyhow::Result<()> {
     outcome
 }
 
-async fn check_apis(member: &ControlPlane, apis: &[(String, bool)], env: &Env) -> anyhow::Result<()> {
+async fn prepare_api(member: &ControlPlane, apis: &[(String, bool)], env: &Env) -> anyhow::Result<()> {
     let service = member.server.in_process(Identity::api_server(), None);
     let client = Client::new(kube::Client::new(service, "default"), env.clone());
+    client.delete(DNS_SERVICE, None).await?;
 
     for (name, is_wanted) in apis {
         let is_served = client.get(&format!("/apis/{name}")).await?.is_some();

@@ -65,6 +65,9 @@ fn only_the_chosen_controllers_run() {
     };
     await_true("the orphan to be collected", DEADLINE, || is_empty("configmaps")).unwrap();
     assert!(is_empty("serviceaccounts").unwrap());
+
+    let services = runtime.block_on(api::get(&client, "/api/v1/services")).unwrap();
+    assert_eq!(services["items"].as_array().unwrap().len(), 1, "{services}");
 }
 
 #[test]
