@@ -1,5 +1,6 @@
 //! The agent's life: its locks, its start, and what ends it.
 
+mod archives;
 pub(crate) mod cache;
 mod logind;
 mod paths;

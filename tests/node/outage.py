@@ -229,6 +229,26 @@ def keep_pods(machine: Machine) -> None:
     assert not pid("web") and not CACHE.exists()
 
 
+def slow_import(machine: Machine) -> None:
+    """A restarted agent manages its pods while it imports archives, and reports a late failure."""
+    machine.node(keep_pods=True)
+    pod("web", server("web"))
+    await_ready("web")
+    stop(machine.agent)
+
+    gate = WORK / "gate"
+    ctr = WORK / "slow/ctr"
+    ctr.parent.mkdir()
+    ctr.write_text(f"#!/bin/sh\nuntil [ -e {gate} ]; do sleep 0.1; done\necho truncated archive >&2\nexit 1\n")
+    ctr.chmod(0o755)
+    os.environ["PATH"] = f"{ctr.parent}:{os.environ['PATH']}"
+    machine.node(keep_pods=True)
+    crash_and_await("web")
+
+    gate.touch()
+    await_event("node/one", "truncated archive")
+
+
 def shutdown(machine: Machine) -> None:
     """A single node keeps its pods. Beside another node, Deployments and StatefulSets move, and the other pods stay."""
     def pods_on(node: str) -> set[str]:
@@ -419,7 +439,7 @@ def node_settings(machine: Machine) -> None:
     await_field("pod/other", ".status.reason", "SysctlForbidden")
 
 
-CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods,
+CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods, slow_import,
                                           shutdown, shutdown_without_api, shutdown_before_the_list, logind, static_pods, node_settings)}
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ use kube::api::Api;
 use quorate_env::{Env, Scope};
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use super::archives::Importer;
 use super::plugins::{Plugins, reconcile_devices};
 use super::pods::{LocalPods, start_pods};
 use super::progress::ApiProgress;
@@ -74,7 +75,8 @@ pub(super) async fn start(
         own_node: own_node.clone(),
         has_static_pods: settings.pods.manifest_path.is_some(),
     });
-    launch_runtime(&config, &runtime, scopes, held).await?;
+    let importer = Importer { config: &config, events: &events, clock: &env.clock, scope: &scopes.node };
+    launch_runtime(importer, &runtime, scopes, held).await?;
     settings.on_runtime_started.inspect(|notify| notify());
     let health = Arc::new(RuntimeHealth::new(&config));
     let seen = (runtime.clone(), health.clone(), resources.capacity.clone());
@@ -118,7 +120,7 @@ pub(super) async fn start(
         api.wait_for(&api.registered).await;
         if let (Some(host), Runtime::Cri(cri)) = (&runner.host, runtime) {
             Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, shared.clone(), &env.clock)).await;
-            let network = network::Settings { faults, ..network_config(&settings, runtime, &health, env).await? };
+            let network = network::Settings { faults, ..network_config(&settings, &runner, &health, scopes).await? };
             prepare_machine(host, cri, &resources, &runner, scopes).await?;
             start_network(network, machine_in, cri, &runner, scopes).await?;
         } else {
@@ -312,11 +314,20 @@ async fn connect_runtime(
     Ok(Runtime::Cri(Box::new(CriRuntime::connect(&address, env.clock.clone(), &scopes.runtime)?)))
 }
 
-async fn launch_runtime(config: &Config, runtime: &Runtime, scopes: &Scopes, held: &Held) -> Result<(), AgentError> {
+async fn launch_runtime(
+    importer: Importer<'_>,
+    runtime: &Runtime,
+    scopes: &Scopes,
+    held: &Held,
+) -> Result<(), AgentError> {
     if let (Some(containerd), Runtime::Cri(runtime)) = (&held.private, runtime) {
         containerd.end_outdated().await;
         containerd.launch(&scopes.runtime).await?;
-        containerd.load_images(config, runtime).await?;
+
+        let loader = containerd.clone();
+        let config = importer.config.clone();
+        let cri = runtime.clone();
+        importer.run(Box::pin(async move { loader.load_images(&config, &cri).await })).await?;
         containerd.keep_pause_image((**runtime).clone(), &scopes.pods);
     }
     Ok(())
@@ -326,11 +337,11 @@ async fn launch_runtime(config: &Config, runtime: &Runtime, scopes: &Scopes, hel
 /// here, now that it answers.
 async fn network_config(
     settings: &AgentConfig,
-    runtime: &Runtime,
+    runner: &PodRunner,
     health: &RuntimeHealth,
-    env: &Env,
+    scopes: &Scopes,
 ) -> Result<network::Settings, AgentError> {
-    let config = &settings.node;
+    let PodRunner { config, env, runtime, events, .. } = runner;
     let mut network = settings.network();
     if config.runtime == RuntimeChoice::Private {
         let places = settings.fleet.cni_places(config);
@@ -350,7 +361,11 @@ async fn network_config(
         if let Some(places) = places {
             (network.cni.bin_dir, network.cni.conf_dir) = (places.bin_dir, places.conf_dir);
         }
-        import_archives(address, None, &config.image_archives).await?;
+
+        let address = address.clone();
+        let archives = config.image_archives.clone();
+        let importer = Importer { config, events, clock: &env.clock, scope: &scopes.node };
+        importer.run(Box::pin(async move { import_archives(&address, None, &archives).await })).await?;
     }
     Ok(network)
 }

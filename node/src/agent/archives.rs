@@ -1,0 +1,47 @@
+//! The import of `--image-archives` at the agent's start.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_env::{Clock, Scope};
+
+use crate::config::Config;
+use crate::containerd::ContainerdError;
+use crate::events::{Level, Recorder, node_reference};
+
+/// Large archives take minutes, and running pods would lose their endpoints with the node's Lease.
+const WAIT_WITH_PODS: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+pub(super) struct Importer<'a> {
+    pub config: &'a Config,
+    pub events: &'a Recorder,
+    pub clock: &'a Clock,
+    pub scope: &'a Scope,
+}
+
+impl Importer<'_> {
+    /// If pods are running, a long import continues in the background.
+    pub(super) async fn run(
+        self,
+        mut import: BoxFuture<'static, Result<(), ContainerdError>>,
+    ) -> Result<(), ContainerdError> {
+        if !super::cache::has_pods(&self.config.root_dir) {
+            return import.await;
+        }
+        if let Ok(outcome) = self.clock.timeout(WAIT_WITH_PODS, &mut import).await {
+            return outcome;
+        }
+
+        let node = node_reference(&self.config.name);
+        let events = self.events.clone();
+        self.scope.spawn_until_cancelled("image-archives", async move {
+            if let Err(error) = import.await {
+                let message = format!("{error}; correct --image-archives, and restart the agent");
+                tracing::warn!("{message}");
+                events.record(node, Level::Warning, "FailedImageImport", message);
+            }
+        });
+        Ok(())
+    }
+}
