@@ -160,6 +160,7 @@ async fn a_failure_shows_on_other_workloads_until_it_is_tried_again() {
         lab.place("shop", staged(json!({}))).await;
         make_ready(&lab.eu, plural, "db");
         make_ready(&lab.us, plural, "db");
+        lab.settle().await;
 
         create(&lab.hub, kind, "db", json!({"image": "bad"}));
         lab.pass(LONG).await;
