@@ -194,7 +194,10 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
     let sample_pods = || world.workload_clusters().for_each(|cluster| observe::sample_pods(world, cluster));
     let phases = std::thread::scope(|scope| {
         let _finish = Finish(world);
-        observe::start(world, scope);
+        // A trial has no timeline to report.
+        if world.checkpoints.is_none() {
+            observe::start(world, scope);
+        }
         load::start(world, scope).and_then(|()| {
             if !world.scenario.load.is_empty() {
                 say("waiting for the load to succeed");

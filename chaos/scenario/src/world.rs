@@ -1,5 +1,6 @@
 //! What loads, observers and faults share during a run.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_lab::interrupt;
+use quorate_reflector::client::Resource;
 use quorate_terminal::answer;
 use serde_json::Value;
 
@@ -36,6 +38,8 @@ pub(crate) struct World<'a> {
     /// None for an existing cluster.
     pub(crate) workspace: Option<&'a Workspace>,
     pub(crate) operator: Option<&'a Operator>,
+    /// The resource of each kind that a step has named, and whether it is namespaced.
+    pub(crate) discovered: Mutex<BTreeMap<String, (Resource, bool)>>,
     /// Those of the tasks.
     pub(crate) verdicts: Mutex<Vec<Verdict>>,
     /// Kept only in a trial of `explore`.
@@ -66,6 +70,7 @@ impl<'a> World<'a> {
             testbed,
             workspace: None,
             operator: None,
+            discovered: Mutex::default(),
             verdicts: Mutex::default(),
             checkpoints: None,
             pods_after_task: Mutex::default(),

@@ -63,6 +63,17 @@ impl Search<'_> {
             Err(error) => return self.progress.lock().errors.push(format!("a trial could not run: {error:#}")),
         };
 
+        if let Some((Position::Step(step), error)) = run.failure()
+            && trial.faulted_steps().first().is_some_and(|first| step < *first)
+        {
+            let line = self.runner.tasks[step].line;
+            return self
+                .progress
+                .lock()
+                .errors
+                .push(format!("the step on line {line} failed before any fault: {error}"));
+        }
+
         self.progress.lock().tried += 1;
         if run.took_effect {
             self.progress.lock().effective += 1;

@@ -29,9 +29,15 @@ impl<'a> Objects<'a> {
         namespace: &'a str,
         timeout: Duration,
     ) -> Result<Self> {
-        let (resource, is_namespaced) =
-            poll(world, "discovery", timeout, || discover(&world.apis[0], &selection.kind))?;
+        let api = &world.apis[0];
+        let known = world.discovered.lock().get(&selection.kind).cloned();
+        // An upgrade may have removed the version.
+        let served = known.filter(|(resource, _)| api.get(&format!("{}?limit=1", resource.collection(""))).is_ok());
 
+        let found = served.map_or_else(|| poll(world, "discovery", timeout, || discover(api, &selection.kind)), Ok)?;
+        world.discovered.lock().insert(selection.kind.clone(), found.clone());
+
+        let (resource, is_namespaced) = found;
         Ok(Self { world, selection, resource, namespace: if is_namespaced { namespace } else { "" }, timeout })
     }
 
