@@ -33,7 +33,7 @@ QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARG
 endef
 PEER_TIERS = vet peer-servers peer-clients peer-envtest peer-node peer-metallb peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long power-cuts zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long scenarios-operators power-cuts zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -165,6 +165,7 @@ chaos-short: root programs ## Three real members of the store, each fault once u
 
 scenarios-short: root programs ## Two ready scenarios pass, one that is too strict fails, and bad input is refused
 	python3 -B tests/chaos/short.py $(QUICK)
+	python3 -B tests/chaos/operators.py $(QUICK) local_webhook
 
 ##@ Slow tiers
 
@@ -223,6 +224,9 @@ scenarios-long: root programs ## Every other fault of scenarios, interrupted run
 	python3 -B tests/chaos/up.py $(QUICK)
 	unshare --net python3 -B tests/chaos/rehearsal.py $(QUICK)
 	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
+
+scenarios-operators: root build ## API faults, `explore` on six seeded bugs, and docs/test-your-operator.md (needs Go and Helm)
+	python3 -B tests/chaos/operators.py $(BUILT)
 
 chaos-federation: root build ## The long forms of the federation scenarios
 	$(TEST_OPTIMISED) --test federation -- --include-ignored --long
