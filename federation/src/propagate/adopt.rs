@@ -3,7 +3,7 @@
 //! It only reads the member, with the caller's own rights there. The templates have no effect until the caller writes
 //! their Placement, so an import that fails halfway changes nothing that runs, and can be repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -20,6 +20,8 @@ use crate::placement::policy::Policy;
 use crate::placement::{CLUSTER_PLACEMENTS, PLACEMENTS};
 
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
+/// Without it, the first `kubectl apply` on the hub would remove no field.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Prefixes of the annotations that a cluster's controllers write, and that the hub must not hold to their present values.
 const CLUSTER_ANNOTATIONS: [&str; 6] = [
     "pv.kubernetes.io/",
@@ -54,6 +56,11 @@ impl Import {
         let find = |key: &ObjectKey| on_hub.iter().map(|(template, _)| template).find(|it| it.key == *key);
         refuse_if_placed(hub, find(&own.key).unwrap_or(own)).await?;
 
+        let last_applied = objects.iter().filter_map(|(template, object)| {
+            Some((template.key.clone(), object["metadata"]["annotations"].get(LAST_APPLIED)?.clone()))
+        });
+        let mut last_applied: BTreeMap<_, _> = last_applied.collect();
+
         let mut import = Self::default();
         let templates = import.select(objects);
         let mut collisions = Vec::new();
@@ -82,6 +89,13 @@ impl Import {
         }
 
         import.missing = templates.into_iter().filter(|template| find(&template.key).is_none()).collect();
+        for template in &mut import.missing {
+            let annotations = &mut template.body["metadata"]["annotations"];
+            annotations[render::IMPORTED] = json!("true");
+            if let Some(manifest) = last_applied.remove(&template.key) {
+                annotations[LAST_APPLIED] = manifest;
+            }
+        }
         // These would default or refuse the objects that follow them.
         import.missing.sort_by_key(|template| matches!(&*template.kind.id, kinds::QUOTA | "limitrange"));
         Ok(import)

@@ -30,6 +30,8 @@ pub(super) enum Origin {
 #[derive(Debug, Default)]
 pub(super) struct Marks {
     pub origin: Origin,
+    /// See [`render::IMPORTED`].
+    pub is_imported: bool,
     /// Its retention policy deletes claims, when it is deleted or scaled down.
     pub deletes_claims: bool,
     /// It can be stopped without deleting a claim.
@@ -77,6 +79,7 @@ impl Marks {
         let is_unbound = &*kind.id == kinds::CLAIM && matches!(text(object, "/status/phase"), "Pending" | "Lost");
         Self {
             origin,
+            is_imported: annotation(render::IMPORTED) == "true",
             deletes_claims: deletes_claims(object, "whenDeleted") || deletes_claims(object, "whenScaled"),
             is_stoppable: stop_field(kind).is_some() && !deletes_claims(object, "whenScaled"),
             was_stopped: annotation(render::HASH) == STOPPED,

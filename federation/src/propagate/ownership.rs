@@ -7,6 +7,9 @@ use serde_json::Value;
 
 use super::render::contains_field;
 
+/// The maps to which other clients add keys of their own.
+const SHARED_MAPS: [&str; 5] = ["f:metadata", "f:labels", "f:annotations", "f:data", "f:binaryData"];
+
 /// The key fields of a `k:{...}` entry.
 fn key_of(entry: &str) -> Option<serde_json::Map<String, Value>> {
     serde_json::from_str(entry.strip_prefix("k:")?).ok()
@@ -33,6 +36,37 @@ pub(super) fn owns(mut fields: &Value, mut object: &Value, pointer: &str) -> boo
         }
     }
     fields.is_object()
+}
+
+/// The part of `parent` that an entry of `fieldsV1` names. An item may leave a key field to its default.
+fn part<'a>(parent: &'a Value, entry: &str) -> Option<&'a Value> {
+    if let Some(name) = entry.strip_prefix("f:") {
+        return parent.get(name);
+    }
+    let key = key_of(entry);
+    parent.as_array()?.iter().find(|item| match &key {
+        Some(key) => key.iter().all(|(name, value)| item.get(name).is_none_or(|own| own == value)),
+        None => entry == format!("v:{item}"),
+    })
+}
+
+/// Removes from another manager's `fields` what the sender has in `own` and no longer in `sent`. An item or struct goes
+/// as a whole, with the defaults that only the other manager has.
+pub(super) fn disown_removed(fields: &mut Value, own: &Value, sent: &Value) {
+    let Some(fields) = fields.as_object_mut() else { return };
+    fields.retain(|entry, inner| {
+        let Some(own) = own.get(entry).filter(|_| entry != ".") else { return true };
+        let has_children = |fields: &Value| fields.as_object().is_some_and(|it| it.keys().any(|key| key != "."));
+        let had_children = has_children(inner);
+
+        let kept = part(sent, entry);
+        disown_removed(inner, own, kept.unwrap_or(&Value::Null));
+        let is_list = inner.as_object().is_some_and(|it| it.keys().any(|key| key.starts_with(['k', 'v'])));
+        match kept {
+            Some(_) => has_children(inner) == had_children,
+            None => has_children(inner) && (is_list || SHARED_MAPS.contains(&entry.as_str())),
+        }
+    });
 }
 
 /// Takes over into `sent` what admission has changed in `live`. Returns whether no client has changed anything.
@@ -78,6 +112,19 @@ mod tests {
     fn accepted(live: &Value, fields: &Value) -> (bool, Value) {
         let mut sent = json!({"nodeSelector": {"disk": "ssd"}, "containers": [{"name": "web", "image": "web:1"}]});
         (accept_admission("", &mut sent, live, fields), sent)
+    }
+
+    #[test]
+    fn another_manager_loses_only_what_the_sender_has_removed() {
+        let [web, proxy] = ["web", "proxy"].map(|name| format!(r#"k:{{"name":"{name}"}}"#));
+        let container = json!({"f:name": {}, "f:httpGet": {"f:port": {}}});
+        let own = json!({"f:labels": {"f:old": {}}, "f:containers": {&web: container, &proxy: container}});
+
+        let container = json!({"f:name": {}, "f:httpGet": {"f:port": {}, "f:scheme": {}}});
+        let mut other =
+            json!({"f:labels": {"f:old": {}, "f:local": {}}, "f:containers": {&web: container, &proxy: container}});
+        disown_removed(&mut other, &own, &json!({"containers": [{"name": "web"}]}));
+        assert_eq!(other, json!({"f:labels": {"f:local": {}}, "f:containers": {&web: {"f:name": {}}}}));
     }
 
     #[test]

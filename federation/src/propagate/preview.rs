@@ -17,7 +17,7 @@ use super::kinds::{self, DEFINITIONS, Kind, ObjectKey};
 use super::mistakes::{is_mistake, unused};
 use super::template::Template;
 use super::worker::scale_target;
-use super::{marks, next_record, release, shares};
+use super::{marks, next_record, release, render, shares};
 use crate::client::{Client, Error, Request, text};
 use crate::cluster::{CLUSTERS, ClusterInfo, Taint, TaintEffect};
 use crate::config::{LEVEL_MARKER, LEVEL_REFUSAL};
@@ -446,6 +446,9 @@ fn changes(
                     () if is_orphaned => ("keep", "the deletionPolicy is Orphan"),
                     () if is_mistaken => ("keep", "the Placement has a mistake"),
                     () if template.holds_data() || is_owner => retained(template, new, loses_claims),
+                    () if new.is_some() && template.body["metadata"]["annotations"][render::IMPORTED] == "true" => {
+                        ("stop", "deleted")
+                    }
                     () if old.is_some_and(|unit| unit.policy.spec.adopt) => {
                         ("stop", "deleted, or handed back if adopted")
                     }

@@ -36,7 +36,10 @@ pub(super) const OVERRIDES: &str = "federation.quorate.io/overrides";
 pub(super) const POD_HASH: &str = "federation.quorate.io/pod-template-hash";
 /// What the hub has added to a StatefulSet's first ordinal.
 pub(super) const ORDINAL_OFFSET: &str = "federation.quorate.io/ordinal-offset";
-pub(super) const ANNOTATIONS: [&str; 12] = [
+/// On a template that `quorate federation adopt` made, and so on its copies: the user has handed the object to the hub.
+pub(super) const IMPORTED: &str = "federation.quorate.io/imported";
+pub(super) const ANNOTATIONS: [&str; 13] = [
+    IMPORTED,
     SOURCE,
     TEMPLATE_UID,
     DECISION,

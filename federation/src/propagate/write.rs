@@ -5,6 +5,7 @@ mod grants;
 mod leave;
 mod order;
 mod scale;
+mod takeover;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -338,6 +339,7 @@ async fn send(
         if let Some(pointer) = released.filter(|_| copy.owns_replicas) {
             body["metadata"]["resourceVersion"] = hand_over(link, path, &body, &pointer, copy).await?;
         }
+        Box::pin(takeover::free_removed_fields(link, task, &mut body, path)).await?;
     }
     if task.is_in_doubt() && copy.is_some_and(|it| it.marks.seen_revision >= link.hub.latest.load(Ordering::Relaxed)) {
         // A new revision in the annotations makes this write a change, which fails the earlier one's precondition.

@@ -33,6 +33,10 @@ struct Case {
     is_orphaned: bool,
     is_mistaken: bool,
     is_adopted: bool,
+    /// It moves and is deleted like a copy that the hub has created, but its data is only ever handed back.
+    is_imported: bool,
+    /// An autoscaler that the hub now runs itself.
+    runs_on_hub: bool,
     holds_data: bool,
     /// It would have pods beside those of its successor.
     runs: bool,
@@ -50,10 +54,13 @@ impl Case {
         if self.is_orphaned {
             return Want::Keep(Kept::Orphaned);
         }
+        let is_replaced = self.is_imported && (self.successor.is_some() || self.runs_on_hub);
         let step = match (self.deleted, &self.successor) {
-            (Some(_), _) if self.is_adopted => return Want::Leave(Step::Release),
+            (Some(_), _) if self.is_adopted && (!self.is_imported || self.holds_data) => {
+                return Want::Leave(Step::Release);
+            }
             (Some(options), _) => return Want::Leave(Step::Delete(options)),
-            _ if self.is_adopted => Step::Release,
+            _ if self.is_adopted && !is_replaced => Step::Release,
             (None, Some(successor)) if self.is_needed && !self.holds_data && !self.is_fenced => {
                 return Want::Keep(Kept::Needed(Arc::clone(successor)));
             }
@@ -97,6 +104,8 @@ impl Inputs {
             is_adopted: copy
                 .marks
                 .is_adopted(maker.and_then(|unit| unit.policy.as_ref()).is_some_and(|it| it.spec.adopt)),
+            is_imported: copy.marks.is_imported,
+            runs_on_hub: template.is_some_and(|template| self.scaled_on_hub(template).is_some()),
             holds_data: kinds::is_data(&key.kind)
                 || copy.deletes_claims()
                 || holdings.map_or_else(was_owner, |holdings| holdings.depend_on(key, is_custom, copy))

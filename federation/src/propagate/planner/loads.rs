@@ -73,7 +73,7 @@ impl Inputs {
     pub(super) fn fitter(&self, template: &Template) -> Option<(&Unit, &Record)> {
         let is_movable = template.replicas().is_some() || template.is_indivisible() && self.is_upgraded;
         let unit = *self.claimants(Some(template).filter(|_| is_movable && !template.finished)?).first()?;
-        let (_, record) = unit.settled().filter(|_| unit.behaviour.move_unschedulable_after().is_some())?;
+        let (_, record) = unit.settled()?;
 
         let is_divided = record.divided && !unit.behaviour.runs_in_each_cluster(&template.body);
         let is_free =

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_env::clock::Instant;
 
 use super::loads::{Reservations, has_started};
+use super::members::Peer;
 use super::{Inputs, Planner, Unit};
 use crate::placement::decide::listed;
 use crate::placement::limits::{Limits, MOVED_MAX};
@@ -152,6 +153,12 @@ impl Fitting {
 }
 
 impl Inputs {
+    fn would_wait_for_pause(&self, template: &Template, unit: &Unit) -> bool {
+        let record = unit.decision.iter().filter(|_| template.is_indivisible());
+        let mut shares = record.flat_map(|record| shares::of(template, record, &unit.behaviour));
+        shares.any(|(cluster, _)| self.peers.get(cluster).is_some_and(Peer::is_paused))
+    }
+
     /// Each workload with a cluster in which it has unschedulable pods, or a limit that may be raised.
     fn misfits(&self) -> Vec<(Arc<Template>, String, Cause)> {
         let mut found = Vec::new();
@@ -204,7 +211,7 @@ impl Planner {
         };
 
         self.fitting.known.insert(key.clone(), template.uid.clone());
-        if unit.behaviour.places_by_fit()
+        if (unit.behaviour.places_by_fit() || self.inputs.would_wait_for_pause(template, unit))
             && let Some(change) = self.fitting.first_change(&self.inputs, template)
         {
             self.propose(template, Cause::New, change);
@@ -220,12 +227,12 @@ impl Planner {
         let timers = std::mem::take(&mut self.fitting.timers);
         for (template, cluster, cause) in self.inputs.misfits() {
             let Some((unit, _)) = self.inputs.fitter(&template) else { continue };
+            let Some(after) = unit.behaviour.move_unschedulable_after() else { continue };
             let id = (template.key.clone(), cluster.clone(), cause);
             let since = timers.get(&id).copied().unwrap_or(now);
 
             let is_idle = !unit.writing && !unit.is_mistaken && !unit.proposals.concern(&template.key);
-            let is_due =
-                is_idle && unit.behaviour.move_unschedulable_after() <= Some(now.saturating_duration_since(since));
+            let is_due = is_idle && now.saturating_duration_since(since) >= after;
             self.fitting.timers.insert(id, if is_due { now } else { since });
             if is_due && let Some(change) = self.fitting.next_change(&self.inputs, &template, &cluster, cause) {
                 self.propose(&template, cause, change);

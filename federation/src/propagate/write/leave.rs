@@ -19,6 +19,7 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
     let is_refused = match step {
         Step::Remove => holds_claims(link, task, copy).await?,
         Step::Stop => claims::inspect(link, &task.key.namespace).await?.pod_owners.contains(&*copy.uid),
+        Step::Delete(_) if copy.marks.is_adopted(false) => holds_claims(link, task, copy).await?,
         Step::Delete(_) | Step::Release => false,
     };
     if is_refused {

@@ -7,6 +7,7 @@ use super::server::Server;
 use super::{CLAIMS, LONG, create, create_owned, make_ready, only, stateful_set, with};
 use crate::client::text;
 use crate::propagate::MANAGED_LABEL;
+use crate::propagate::render::IMPORTED;
 use crate::propagate::template::POD_SECURITY;
 
 fn divided() -> Value {
@@ -329,5 +330,35 @@ async fn nothing_starts_empty_while_its_data_is_in_a_cluster_that_is_not_selecte
     for (plural, name) in [("statefulsets", "db"), ("databases", "orders"), ("deployments", "web")] {
         assert_eq!(lab.eu.get(plural, "shop", name).unwrap()["metadata"]["labels"][MANAGED_LABEL], "true");
         assert!(lab.us.history().iter().all(|(_, object)| object["metadata"]["name"] != name), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn imported_objects_move_and_are_deleted_but_data_and_unplaced_ones_are_handed_back() {
+    for is_moved in [true, false] {
+        let mut lab = Lab::new();
+        for (kind, plural) in [("Deployment", "deployments"), ("Secret", "secrets"), ("PersistentVolumeClaim", CLAIMS)]
+        {
+            create(&lab.eu, kind, "web", json!({"replicas": 1}));
+            create(&lab.hub, kind, "web", json!({"replicas": 1}));
+            lab.hub.patch(plural, "shop", "web", &json!({"metadata": {"annotations": {IMPORTED: "true"}}}));
+        }
+        lab.place("shop", with(only("eu"), "adopt", json!(true))).await;
+
+        for plural in ["secrets", CLAIMS] {
+            lab.hub.set(plural, "shop", "web", None);
+        }
+        lab.settle().await;
+        assert_eq!([lab.copies("secrets", "web"), lab.copies(CLAIMS, "web")], [[None; 2], [Some(1), None]]);
+
+        if is_moved {
+            lab.place("shop", only("us")).await;
+            make_ready(&lab.us, "deployments", "web");
+        } else {
+            lab.hub.set("placements", "shop", "shop", None);
+        }
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), if is_moved { [None, Some(1)] } else { [Some(1), None] });
+        lab.depose();
     }
 }

@@ -181,3 +181,18 @@ async fn only_a_job_that_never_started_moves_and_only_after_its_old_copy_is_gone
     lab.pass(LONG / 3).await;
     assert_eq!(places(&lab), [[None, Some(1)], in_eu, in_eu, in_eu]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_jobs_avoid_a_paused_cluster() {
+    let mut lab = fleet([9, 9], json!({"strategy": "Divide"})).await;
+    let names = ["a", "b", "c", "d", "e", "f"];
+    lab.paused.insert("eu");
+    for name in names {
+        create_job(&lab, name);
+    }
+
+    lab.settle().await;
+    lab.paused.clear();
+    lab.settle().await;
+    assert_eq!(names.map(|name| lab.copies("jobs", name)), [[None, Some(1)]; 6]);
+}
