@@ -17,9 +17,11 @@ struct Mount<'a> {
     placed: Time,
 }
 
+/// Without the ordinal, which differs between the clusters that run the one replica of the StatefulSet.
 fn claim_of(pod: &Value) -> Option<&str> {
     let mut volumes = items(&pod["spec"]["volumes"]).iter().filter(|_| namespace(pod) == EXISTING);
-    volumes.find_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+    let name = volumes.find_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())?;
+    Some(name.trim_end_matches(|last: char| last.is_ascii_digit() || last == '-'))
 }
 
 fn starts_workload(change: &Change) -> bool {

@@ -526,9 +526,10 @@ fn database_runs(runs: &[(&'static str, u64, u64)], spec: Value) -> History {
 
     for &(name, placed, until) in runs {
         let uid = placed.to_string();
+        let claim = if name == "east" { "data-db-0" } else { "data-db-1000" };
         let pod = json!({
             "metadata": {"namespace": "existing", "name": "db-0", "uid": uid, "labels": {"app": "db"}},
-            "spec": {"restartPolicy": "Always", "volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]},
+            "spec": {"restartPolicy": "Always", "volumes": [{"persistentVolumeClaim": {"claimName": claim}}]},
         });
         let cluster = history.clusters.entry(name).or_default();
         cluster.append(placed, seconds(placed), PODS, "existing/db-0", Some(pod));
