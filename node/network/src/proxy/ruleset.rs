@@ -33,9 +33,14 @@ const CLIENT_FRONT: &str = "ip saddr . ip daddr . ip protocol . th dport";
 /// clients with one hash merely share an endpoint; two Services must not, so their address gets 64 bits.
 const CLIENT_FRONT_IPV6: &str = "jhash ip6 saddr mod 4294967295 seed 1 . jhash ip6 daddr mod 4294967295 seed 2 . \
                                  jhash ip6 daddr . meta l4proto . th dport mod 4294967295 seed 3";
-/// A TCP connection to a Service keeps its source port if that is free. A random one may still be in `TIME_WAIT` at the
-/// pod from a connection with later timestamps, and the pod then rejects the SYN. Other traffic gets an unpredictable port.
-const SOURCE_NAT: [&str; 2] = ["meta l4proto tcp ct status dnat masquerade", "masquerade fully-random"];
+/// With sequential ports, concurrent connections collide and lose their first packet. The kernel gives a client with a
+/// privileged port another such port, which NFS servers require.
+const SOURCE_NAT: [&str; 2] = ["tcp sport >= 1024 ct status dnat jump port_blocks", "masquerade fully-random"];
+/// The blocks divide the ports from 1024 to 65535.
+const PORT_BLOCKS: u32 = 16;
+const PORTS_PER_BLOCK: u32 = 4032;
+/// Fewer than a Linux client opens before it comes back to one of its ports.
+const CONNECTIONS_PER_BLOCK: u32 = 1024;
 const RAW_PREROUTING: &str = "type filter hook prerouting priority -300;";
 
 /// Name, hook and rules of each chain. An empty hook means that other chains lead there.
@@ -254,6 +259,7 @@ impl Ruleset {
         // The filters stand behind the translation: what still carries a service address there belongs to nobody.
         let filter = vec!["ct state new jump untranslated".to_owned()];
         vec![
+            ("port_blocks", "", (0..PORT_BLOCKS).map(port_block).collect()),
             ("source_nat", "", SOURCE_NAT.map(String::from).to_vec()),
             ("nat_prerouting", "type nat hook prerouting priority -100;", vec!["jump services".into()]),
             ("nat_output", "type nat hook output priority -100;", output),
@@ -349,6 +355,19 @@ impl Ruleset {
             }
         }
     }
+}
+
+/// TCP connections to Services take their source ports from one block after another.
+///
+/// A client that reuses a port frees its former translation while the pod still has that connection in `TIME_WAIT`.
+/// If another connection drew the freed port, the pod could reject its SYN by the timestamp, so the block rests first.
+fn port_block(index: u32) -> String {
+    // A rule counts only the connections that the earlier rules have left.
+    let remaining = (PORT_BLOCKS - index) * CONNECTIONS_PER_BLOCK;
+    let is_due = format!("numgen inc mod {remaining} <= {}", CONNECTIONS_PER_BLOCK - 1);
+
+    let first = 1024 + index * PORTS_PER_BLOCK;
+    format!("meta l4proto tcp {is_due} masquerade to :{first}-{} fully-random", first + PORTS_PER_BLOCK - 1)
 }
 
 /// A transaction that removes the IPv4 table.
