@@ -45,7 +45,7 @@
   current: status.status == 'Completed'
 - apiVersion: elasticsearch.k8s.elastic.co/v1
   kind: Elasticsearch
-  current: status.phase == 'Ready' && status.health == 'green'
+  current: status.phase == 'Ready' && status.health in ['green', 'yellow']
   failed: status.phase == 'Invalid'
 - apiVersion: minio.min.io/v2
   kind: Tenant
@@ -62,6 +62,7 @@
 - apiVersion: flink.apache.org/v1beta1
   kind: FlinkDeployment
   current: >-
+    has(status.lifecycleState) && status.lifecycleState == 'SUSPENDED' ||
     status.jobManagerDeploymentStatus == 'READY' && (!has(spec.job) || status.jobStatus.state in ['RUNNING', 'FINISHED'])
   failed: status.jobManagerDeploymentStatus == 'ERROR'
 - apiVersion: sparkoperator.k8s.io/v1beta2

@@ -141,8 +141,9 @@ impl Inputs {
         let mut unknown = Vec::new();
         let (mut problems, mut failing) = (Vec::new(), Vec::new());
         for (cluster, peer) in self.peers.iter().filter(|(cluster, _)| runs_latest(cluster)) {
+            // It may have been paused because the revision fails there, so an earlier stage holds the rollout too.
             if peer.is_paused() {
-                unknown.extend(progress.members.contains(cluster).then(|| format!("{cluster} is paused")));
+                unknown.push(format!("{cluster} is paused"));
                 continue;
             }
             if peer.member.reach == Reach::Unreachable {

@@ -294,14 +294,14 @@ impl Planner {
         let (policy, record) = unit.settled()?;
         let mut sites = self.inputs.sites(strategy, policy, record);
         sites.retain(|site| site.is_reachable && progress.updated.get(site.name) == Some(&progress.latest));
-        sites.retain(|site| !self.inputs.peers[site.name].is_paused());
 
         let mut previous = std::mem::take(&mut watch.checks);
         let mut problem = None;
         for (index, stage) in strategy.stages.iter().enumerate() {
             let is_current = stage.name == progress.stage;
             let own = sites.iter().filter(|site| site.stage == Some(index)).map(|site| site.name.to_owned());
-            let clusters = if is_current { progress.members.clone() } else { own.collect() };
+            let mut clusters = if is_current { progress.members.clone() } else { own.collect() };
+            clusters.retain(|cluster| self.inputs.peers.get(cluster).is_none_or(|peer| !peer.is_paused()));
             let Some(check) = stage.check.as_ref().filter(|_| !clusters.is_empty()) else { continue };
 
             let running = match previous.remove(&stage.name) {
@@ -347,9 +347,14 @@ impl Planner {
         watch.failing.clear();
         watch.problem = match self.inputs.health(namespace, unit, progress, &mut watch.proven) {
             Health::Unknown(cause) => {
-                watch.problem = cause;
-                watch.timer.interrupt();
-                return Verdict::Unhealthy;
+                // A failing check is evidence, whatever is unknown about some copies.
+                let failing = cause.as_ref().and_then(|_| self.run_checks(unit, strategy, progress, watch));
+                if failing.is_none() {
+                    watch.problem = cause;
+                    watch.timer.interrupt();
+                    return Verdict::Unhealthy;
+                }
+                failing
             }
             Health::Unhealthy(problem, failing) => {
                 watch.failing = failing;

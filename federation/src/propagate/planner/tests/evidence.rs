@@ -199,3 +199,25 @@ async fn a_paused_cluster_neither_passes_nor_fails_its_stage() {
     succeed(&mut lab, &["web"]).await;
     assert_eq!(images(&lab), json!(["v2", "v2"]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_cluster_of_an_earlier_stage_holds_the_rollout() {
+    let mut lab = shop(staged(json!({}))).await;
+    set_image(&lab, "web", "v2");
+    lab.settle().await;
+    make_ready(&lab.eu, "deployments", "web");
+    lab.settle().await;
+
+    lab.paused.insert("eu");
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!(rollout(&lab).await.state().unwrap().message, "revision 2 is in stage remaining: eu is paused");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_fails_a_stage_whose_health_is_unknown() {
+    let mut lab = shop(staged(json!({"check": {"url": "http://eu.example/up"}}))).await;
+    lab.fetch = Arc::new(|_, _| Box::pin(std::future::ready(Ok((500, "".into())))));
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.pass(LONG).await;
+    assert_eq!(rollout(&lab).await.state().unwrap().reason, "RolledBack");
+}
