@@ -6,7 +6,17 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands import run, succeeds
-from scenarios import HERE, build_images, finish, leftovers, read_until, run_tests, scenario, start, wait
+from scenarios import (
+    HERE,
+    build_images,
+    finish,
+    leftovers,
+    read_until,
+    run_tests,
+    scenario,
+    start,
+    wait,
+)
 
 #: A fault begins before its rules are on every node.
 SET_UP_SECONDS = 3
