@@ -266,7 +266,7 @@ impl Manager {
         self.leaving = Some(leave);
         for handle in self.workers.values() {
             let leave = self.leave_of(&handle.desired.borrow().pod);
-            handle.desired.send_modify(|desired| desired.leave = leave);
+            handle.desired.send_modify(|desired| desired.leave = desired.leave.or(leave));
         }
         self.tell_who_left();
     }
@@ -411,6 +411,8 @@ impl Manager {
         desired.leave = self.leave_of(&desired.pod);
         match self.workers.get(&uid) {
             Some(handle) if !handle.desired.is_closed() => {
+                // The critical pods' shorter grace period would start a late pod's hooks again.
+                desired.leave = handle.desired.borrow().leave.or(desired.leave);
                 handle.desired.send_replace(desired);
             }
             // The agent exits; its next start handles the remaining pods. A deletion is confirmed, for its replacement.

@@ -134,7 +134,7 @@ impl Verdict {
 
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
-    /// Work that runs now. A kill carries the grace period it was begun with.
+    /// Work that runs now. A kill carries its deadline, counted from `ending_since`.
     pub busy: BTreeMap<Work, Option<Duration>>,
     pub backoffs: BTreeMap<String, Backoff>,
     pub pull_backoffs: BTreeMap<String, Backoff>,
@@ -176,6 +176,10 @@ impl Memory {
         self.busy.contains_key(work)
     }
 
+    pub(super) fn terminating_for(&self, now: Timestamp) -> Duration {
+        self.ending_since.and_then(|since| Duration::try_from(now.duration_since(since)).ok()).unwrap_or_default()
+    }
+
     pub fn starts_under_way(&self) -> bool {
         self.busy.keys().any(|work| matches!(work, Work::Sandbox | Work::Container(_) | Work::Volumes))
     }
@@ -197,7 +201,7 @@ impl Memory {
                 if matches!(reason, KillReason::Probe(_)) {
                     self.unhealthy.insert(id.clone());
                 }
-                Some(*grace)
+                Some(grace.saturating_add(self.terminating_for(now)))
             }
             Action::StartContainer { name, attempt, .. } => {
                 if *attempt > 0 && !self.failures.get(name).is_some_and(|failure| failure.waits_for_config()) {

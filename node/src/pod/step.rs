@@ -145,15 +145,17 @@ pub fn step(input: &Input<'_>) -> Decision {
         Course::Leave => end::end(input, &views, Course::Leave, &mut decision),
         Course::Delete => end::end(input, &views, Course::Delete, &mut decision),
     }
-    decision.actions.retain(|action| may_begin(input.memory, action));
+    decision.actions.retain(|action| may_begin(input.memory, action, input.now));
     decision
 }
 
-/// Running work is not begun twice, except that a kill may be begun again with less grace.
-fn may_begin(memory: &Memory, action: &Action) -> bool {
+/// Running work is not begun twice, except that a kill may be begun again with an earlier deadline.
+fn may_begin(memory: &Memory, action: &Action, now: Timestamp) -> bool {
     match (memory.busy.get(&action.work()), action) {
         (None, _) => true,
-        (Some(Some(begun)), Action::KillContainer { grace, .. }) => *grace + RESHORTEN_STEP < *begun,
+        (Some(Some(begun)), Action::KillContainer { grace, .. }) => {
+            grace.saturating_add(memory.terminating_for(now) + RESHORTEN_STEP) < *begun
+        }
         (Some(_), _) => false,
     }
 }
@@ -217,9 +219,7 @@ fn remaining_grace(input: &Input<'_>) -> Duration {
     let verdict = input.memory.verdict.as_ref().and_then(|verdict| verdict.grace);
     let bounds = [verdict, input.memory.leaving];
     let whole = bounds.into_iter().flatten().fold(grace(input.pod), Duration::min);
-    let since = input.memory.ending_since.unwrap_or(input.now);
-    let passed = Duration::try_from(input.now.duration_since(since)).unwrap_or_default();
-    whole.saturating_sub(passed).max(Duration::from_secs(1))
+    whole.saturating_sub(input.memory.terminating_for(input.now)).max(Duration::from_secs(1))
 }
 
 fn may_delete(deletion: Deletion, now: Timestamp) -> Result<(), Option<Timestamp>> {

@@ -486,6 +486,19 @@ fn a_shorter_grace_period_is_passed_on() {
 }
 
 #[test]
+fn passing_time_does_not_repeat_a_kill_and_its_hook() {
+    let mut world = World::new(web("Always"));
+    world.settle();
+    world.delete(300);
+    world.step();
+
+    for _ in 0..4 {
+        world.pass(100);
+        assert_eq!(world.step(), 0);
+    }
+}
+
+#[test]
 fn a_lost_sandbox_is_replaced_with_all_in_it() {
     let mut world = World::new(web("Always"));
     world.settle();

@@ -26,8 +26,7 @@ impl Worker {
         if let Some(done) = self.sidecar_hooks.get(id) {
             return BeforeSignal::AwaitHook(done.clone());
         }
-        let passed = self.memory.ending_since.and_then(|since| Duration::try_from(now.duration_since(since)).ok());
-        let delay = self.shared.drain_delay.saturating_sub(passed.unwrap_or_default());
+        let delay = self.shared.drain_delay.saturating_sub(self.memory.terminating_for(now));
         // Only deletion and a shutdown take a pod out of its Services before its containers stop.
         let is_withdrawn = at.pod.metadata.deletion_timestamp.is_some() || self.memory.leaving.is_some();
         let is_draining = is_withdrawn && !self.runner.runtime.is_simulated();
