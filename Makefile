@@ -370,7 +370,12 @@ bench-node: root build ## Pod start and exit beside the kubelet; memory and the 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
 	CARGO="$(CARGO)" bench/store $(TARGET)/bench-store.md
 
-bench-federation: root dns-tools build ## The figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs unbound and dig)
+bench-karmada: root build ## A hub beside Karmada on the same member clusters: SAMPLES=N, RATE=N, OBJECTS=N (needs Go)
+	tests/peers/karmada/build
+	peers=$$(tests/peers/build kubectl etcd kube-apiserver kube-controller-manager) && PATH="$$peers:$$PATH" \
+	  unshare --net --pid --fork --mount-proc --kill-child python3 -B tests/federation/bench/karmada.py $(BUILT)/quorate
+
+bench-federation: root dns-tools build bench-karmada ## That, and the figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs unbound and dig)
 	$(TEST_OPTIMISED) --test federation -- --include-ignored --bench
 
 ALL_ROUND_TRIPS := 0,2,20,40,80

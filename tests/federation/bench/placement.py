@@ -12,9 +12,10 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -55,26 +56,36 @@ def config_map(index: int) -> dict[str, Any]:
     return {"metadata": {"name": f"object-{index}"}, "data": {"text": "x" * 200}}
 
 
-def propagation(namespace: str, count: int) -> str:
-    """From the start of a create on the hub to the watch event in the last of a, b and c, at 20 creates a second."""
-    hub, path = Connection("hub"), f"/api/v1/namespaces/{namespace}/configmaps"
+def arrivals(watch: http.client.HTTPResponse, count: int) -> Iterator[str]:
+    """The names of the first `count` objects of `config_map` that are created."""
+    names = (event["object"]["metadata"]["name"] for event in map(json.loads, watch) if event["type"] == "ADDED")
+    return islice((name for name in names if name.startswith("object-")), count)
+
+
+def duplicate(namespace: str) -> None:
+    hub = Connection("hub")
     run("kubectl", "create", "namespace", namespace)
     run("quorate", "federation", "place", namespace, "--duplicate")
     wait_for("the namespace", lambda: hub.is_ready(f"{GROUP}/namespaces/{namespace}/placements/{namespace}"))
+
+
+def propagation(namespace: str, count: int, place: Callable[[str], None] = duplicate, per_second: float = 20) -> str:
+    """From the start of a create on the hub to the watch event in the last of a, b and c."""
+    place(namespace)
+    hub, path = Connection("hub"), f"/api/v1/namespaces/{namespace}/configmaps"
     sent: dict[str, float] = {}
     seen: dict[str, list[float]] = {f"object-{index}": [] for index in range(count)}
 
     def follow(events: http.client.HTTPResponse) -> None:
-        for event in map(json.loads, events):
-            if event["type"] == "ADDED":
-                seen.get(event["object"]["metadata"]["name"], []).append(time.monotonic())
+        for name in arrivals(events, count):
+            seen[name].append(time.monotonic())
 
     for name in "abc":
         threading.Thread(target=follow, args=[Connection(name).open("GET", f"{path}?watch=true")], daemon=True).start()
     for index in range(count):
         sent[f"object-{index}"] = time.monotonic()
         hub.call("POST", path, config_map(index))
-        time.sleep(0.05)
+        time.sleep(1 / per_second)
     wait_for("the copies", lambda: all(len(times) == 3 for times in seen.values()))
     delays = sorted(1000 * (max(seen[name]) - start) for name, start in sent.items())
     median, p99 = delays[count // 2], delays[count * 99 // 100]
