@@ -31,7 +31,8 @@ fn settings() -> Target {
 
 #[test]
 fn each_cluster_that_shares_a_target_is_verified_by_its_own_copy() {
-    let targets = vec![Arc::new(settings()); 100];
+    let shared = Arc::new(settings());
+    let targets = vec![shared; 100];
     let mut copy = render::render("hub", &targets[0]).unwrap();
     let hash = render::seal(&mut copy);
     assert_eq!(render::verify("hub", &targets[0], &copy), Some(hash));
