@@ -43,7 +43,7 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
             .then(|| OwnNode { name: place.name.clone(), keeps_pods: node_agent::keeps_pods(&flags.node) });
         upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
-        let context = Some(place.context(flags));
+        let context = Some(place.context());
         let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, context, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
@@ -103,12 +103,9 @@ impl Home {
         Ok(Self { name: default_paths::name(flags.name.as_deref())?, data_dir, kubeconfig })
     }
 
-    /// The cluster's name in its kubeconfig. The host name would be the same for all clusters of a machine.
-    fn context(&self, flags: &Up) -> String {
-        let directory = self.data_dir.file_name().and_then(|name| name.to_str());
-        let name = flags.name.as_deref().or(directory).filter(|_| !kubeconfig::names::is_unnamed(&self.kubeconfig));
-
-        name.unwrap_or(kubeconfig::CLUSTER).to_owned()
+    /// The cluster's name in its kubeconfig. Scripts rely on the default entries, so only the user renames them.
+    fn context(&self) -> String {
+        kubeconfig::names::name_in(&self.kubeconfig).unwrap_or_else(|| kubeconfig::CLUSTER.to_owned())
     }
 
     /// Pods reach the API at the node's address, so it is served there too when there are real pods.

@@ -15,12 +15,12 @@ pub fn is_ours(entry: &str) -> bool {
     entry.split('/').next() == Some(CLUSTER)
 }
 
-/// Whether a file names its cluster as earlier releases did. They refuse to replace any other, so such a file keeps its
-/// names, or an upgrade could not be rolled back.
-pub fn is_unnamed(path: &Path) -> bool {
-    let file = Kubeconfig::parse(&std::fs::read(path).unwrap_or_default());
+/// The name that [`with_name`] has given the file's cluster.
+pub fn name_in(path: &Path) -> Option<String> {
+    let file = Kubeconfig::parse(&std::fs::read(path).ok()?).ok()?;
+    let entry = file.entries(Section::Cluster).next()?.0;
 
-    file.is_ok_and(|file| file.get(Section::Cluster, CLUSTER).is_some())
+    Some(entry.strip_prefix(CLUSTER)?.strip_prefix('/')?.to_owned())
 }
 
 /// Gives a kubeconfig of one context the further context `name`.

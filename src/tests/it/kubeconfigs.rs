@@ -25,7 +25,11 @@ fn up(home: &Path, name: &str) -> Running {
 #[test]
 fn the_kubeconfigs_of_two_clusters_merge() {
     let home = tempfile::tempdir().unwrap();
-    let _clusters = ["eu", "us"].map(|name| up(home.path(), name));
+    let _clusters = ["eu", "us"].map(|name| {
+        let named = format!("clusters: [{{name: quorate/{name}, cluster: {{}}}}]");
+        std::fs::write(home.path().join(format!("{name}.kc")), named).unwrap();
+        up(home.path(), name)
+    });
     let status = |flags: &str| {
         let mut command = within(home.path(), &format!("status{flags}"));
         command.env("KUBECONFIG", "missing.kc:eu.kc::us.kc");
@@ -46,10 +50,9 @@ fn the_kubeconfigs_of_two_clusters_merge() {
 }
 
 #[test]
-fn a_file_of_an_earlier_release_keeps_its_names() {
+fn a_new_file_has_the_released_names() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("eu.kc");
-    std::fs::write(&path, "clusters: [{name: quorate, cluster: {}}]").unwrap();
     let _cluster = up(home.path(), "eu");
 
     let file = Kubeconfig::parse(&std::fs::read(path).unwrap()).unwrap();
