@@ -216,7 +216,8 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
 /// The copies that leave the site under other decisions, with their status, if this one takes something away that
 /// they may need until then, such as a Service or a Secret.
 fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Option<Vec<(&'a ObjectKey, &'a Value)>> {
-    let (mut others, mut takes_support) = (Vec::new(), false);
+    let mut others = Vec::new();
+    let mut takes_support = false;
     for (key, entry) in within(&site.copies.entries, namespace) {
         let (Want::Wait(_, successor), Some(copy)) = (&entry.want, &entry.copy) else { continue };
         if **successor == *decision {

@@ -257,7 +257,8 @@ impl Planner {
         let diversion = indivisible.and_then(|it| subject.winner?.settled()?.1.diversion(&key.to_string(), &it.uid));
         let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
         for (name, peer) in self.inputs.peers_among(among) {
-            let (link, is_reachable) = (&peer.link, peer.is_writable());
+            let link = &peer.link;
+            let is_reachable = peer.is_writable();
             if peer.is_purging() {
                 let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
                 link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
