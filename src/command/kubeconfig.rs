@@ -69,6 +69,9 @@ fn others_in(text: &str) -> Option<String> {
         return Some("what is".to_owned());
     }
     let mut others: Vec<&str> = held.entries(Section::Cluster).map(|(name, _)| name).collect();
+    if let Some(alias) = others.iter().position(|name| names::is_alias(&held, name)) {
+        others.remove(alias);
+    }
     // A merged file has several of ours, and only one is being replaced.
     if let Some(replaced) = others.iter().position(|name| names::is_ours(name)) {
         others.remove(replaced);
@@ -90,5 +93,17 @@ mod tests {
         assert_eq!(of(&["quorate", "work", "home"]).as_deref(), Some("cluster work, home"));
         assert_eq!(of(&["quorate/eu", "quorate/us"]).as_deref(), Some("cluster quorate/us"));
         assert_eq!(["", "a letter"].map(others_in), [None, Some("what is".to_owned())]);
+    }
+
+    #[test]
+    fn a_second_name_is_replaced_only_if_it_is_of_the_same_cluster() {
+        let beside = |authority: &str| {
+            others_in(&format!(
+                "clusters: [{{name: quorate, cluster: {{certificate-authority-data: a}}}}, \
+                 {{name: quorate/eu, cluster: {{certificate-authority-data: {authority}}}}}]"
+            ))
+        };
+
+        assert_eq!(["a", "b"].map(beside), [None, Some("cluster quorate/eu".to_owned())]);
     }
 }

@@ -11,6 +11,7 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
 use quorate_operations::kubeconfig;
+use quorate_operations::kubeconfig::names::Naming;
 use quorate_operations::upgrade::{self, OwnNode, Role, trial};
 
 use crate::command;
@@ -43,8 +44,8 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
             .then(|| OwnNode { name: place.name.clone(), keeps_pods: node_agent::keeps_pods(&flags.node) });
         upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
-        let context = Some(place.context());
-        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, context, Some(&place.kubeconfig), &env)?;
+        let naming = Naming::of(&place.kubeconfig, flags.name.as_deref());
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, naming, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
@@ -101,11 +102,6 @@ impl Home {
             node_agent::check_unused(&flags.node)?;
         }
         Ok(Self { name: default_paths::name(flags.name.as_deref())?, data_dir, kubeconfig })
-    }
-
-    /// The cluster's name in its kubeconfig. Scripts rely on the default entries, so only the user renames them.
-    fn context(&self) -> String {
-        kubeconfig::names::name_in(&self.kubeconfig).unwrap_or_else(|| kubeconfig::CLUSTER.to_owned())
     }
 
     /// Pods reach the API at the node's address, so it is served there too when there are real pods.

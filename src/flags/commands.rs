@@ -200,7 +200,7 @@ pub(crate) struct Up {
     /// Where to write the administrator's kubeconfig [default: DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Name of the member and of its node [default: the host name].
+    /// Name of the member and of its node [default: the host name]; if given, also of a context in a new kubeconfig.
     #[arg(long)]
     pub name: Option<String>,
     /// The zone of the member and of its node.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_api::kubeconfig::{Kubeconfig, Section};
+use serde_json::json;
 
 use crate::process::{Running, quorate, refusal, said};
 
@@ -13,9 +14,10 @@ fn within(home: &Path, words: &str) -> Command {
     command
 }
 
-fn up(home: &Path, name: &str) -> Running {
-    let words =
-        format!("up --runtime none --listen localhost:0 --data-dir {name} --zone {name}-1 --kubeconfig {name}.kc");
+fn up(home: &Path, name: &str, flags: &str) -> Running {
+    let words = format!(
+        "up --runtime none --listen localhost:0 --data-dir {name} --zone {name}-1 --kubeconfig {name}.kc{flags}"
+    );
     let running = Running::start(within(home, &words));
 
     running.says("ready: ");
@@ -25,11 +27,7 @@ fn up(home: &Path, name: &str) -> Running {
 #[test]
 fn the_kubeconfigs_of_two_clusters_merge() {
     let home = tempfile::tempdir().unwrap();
-    let _clusters = ["eu", "us"].map(|name| {
-        let named = format!("clusters: [{{name: quorate/{name}, cluster: {{}}}}]");
-        std::fs::write(home.path().join(format!("{name}.kc")), named).unwrap();
-        up(home.path(), name)
-    });
+    let _clusters = ["eu", "us"].map(|name| up(home.path(), name, &format!(" --name {name}")));
     let status = |flags: &str| {
         let mut command = within(home.path(), &format!("status{flags}"));
         command.env("KUBECONFIG", "missing.kc:eu.kc::us.kc");
@@ -49,15 +47,50 @@ fn the_kubeconfigs_of_two_clusters_merge() {
     assert_eq!(refusal(status(" --context asia")), expected);
 }
 
+/// The names of the clusters, users and contexts.
+fn names(path: &Path) -> String {
+    let file = Kubeconfig::parse(&std::fs::read(path).unwrap()).unwrap();
+    let of = |section| file.entries(section).map(|(name, _)| name).collect::<Vec<_>>().join(" ");
+
+    [Section::Cluster, Section::User, Section::Context].map(of).join("; ")
+}
+
 #[test]
-fn a_new_file_has_the_released_names() {
+fn a_named_file_still_serves_scripts_and_survives_a_restart() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("eu.kc");
-    let _cluster = up(home.path(), "eu");
 
-    let file = Kubeconfig::parse(&std::fs::read(path).unwrap()).unwrap();
-    let names = |section| file.entries(section).map(|(name, _)| name).collect::<Vec<_>>();
-    assert_eq!([names(Section::Cluster), names(Section::User)], [["quorate"], ["kubernetes-admin"]]);
+    for _start in 0..2 {
+        let _cluster = up(home.path(), "eu", " --name eu");
+        let text = std::fs::read_to_string(&path).unwrap();
+        let file = Kubeconfig::parse(text.as_bytes()).unwrap();
+
+        let expected = "quorate quorate/eu; kubernetes-admin kubernetes-admin/eu; kubernetes-admin@quorate eu";
+        assert_eq!(names(&path), expected);
+        assert_eq!(*file.current(Section::Context), json!({"cluster": "quorate", "user": "kubernetes-admin"}));
+        for key in ["server:", "certificate-authority-data:", "client-certificate-data:", "client-key-data:"] {
+            assert_eq!(text.matches(key).count(), 1, "{key}");
+        }
+    }
+}
+
+#[test]
+fn an_existing_file_keeps_its_names_and_an_unnamed_cluster_gets_none() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("eu.kc");
+    let released = "quorate; kubernetes-admin; kubernetes-admin@quorate";
+
+    for (held, flags, expected) in [
+        ("", "", released),
+        ("{name: quorate}", " --name eu", released),
+        ("{name: quorate/west}", " --name eu", "quorate/west; kubernetes-admin/west; kubernetes-admin@quorate west"),
+    ] {
+        let _gone_already = std::fs::remove_dir_all(home.path().join("eu"));
+        std::fs::write(&path, format!("clusters: [{held}]")).unwrap();
+
+        let _cluster = up(home.path(), "eu", flags);
+        assert_eq!(names(&path), expected);
+    }
 }
 
 #[test]

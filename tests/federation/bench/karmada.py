@@ -174,7 +174,7 @@ def join_karmada(name: str) -> None:
     run("on", name, "create", "serviceaccount", "karmada")
     run("on", name, "create", "clusterrolebinding", "karmada", "--clusterrole=cluster-admin", "--serviceaccount=default:karmada")
     token = run("on", name, "create", "token", "karmada", "--duration=24h").strip()
-    ca = run("on", name, "config", "view", "--raw", "--flatten", "-o", "jsonpath={..certificate-authority-data}")
+    ca = run("on", name, "config", "view", "--raw", "--flatten", "--minify", "-o", "jsonpath={..certificate-authority-data}")
 
     secret = f"{{name: {name}, namespace: karmada-system}}"
     apply(f"""
