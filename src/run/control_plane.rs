@@ -338,6 +338,7 @@ fn server_config(flags: &ApiFlags) -> anyhow::Result<server::ServerConfig> {
     config.request_timeout = flags.request_timeout;
     config.pod_groups = flags.pod_groups;
     config.on_delete = flags.hub.then_some(quorate_federation::propagate::deletion::note_options);
+    config.pod_table_hint = flags.hub.then_some(hub_role::POD_TABLE_HINT);
     config.memory_bytes = crate::process::memory_limit::read()?;
     config.unverified_node_addresses.clone_from(&flags.unverified_node_addresses);
     config.binding_guards = match flags.binding_guards {

@@ -10,6 +10,9 @@ use quorate_apiserver::{Identity, bootstrap, founding};
 use quorate_env::Scope;
 use quorate_federation::install;
 
+pub(crate) const POD_TABLE_HINT: &str =
+    "a hub runs no pods; `quorate federation kubeconfig` writes a kubeconfig that lists those of its member clusters";
+
 /// Keeps `/readyz` failing until the role is recorded and the federation API is served.
 const START_CHECK: &str = "poststarthook/federation-hub";
 const RETRY: Duration = Duration::from_millis(20);

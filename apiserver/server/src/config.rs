@@ -69,6 +69,9 @@ pub struct ServerConfig {
     pub unverified_node_addresses: Vec<ipnet::IpNet>,
     /// Amends any object whose deletion begins, given the grace period that the request asks for.
     pub on_delete: Option<OnDelete>,
+    /// A warning for clients that list pods as a table, as `kubectl get pods` does.
+    #[doc(hidden)]
+    pub pod_table_hint: Option<&'static str>,
 }
 
 impl Default for ServerConfig {
@@ -99,6 +102,7 @@ impl Default for ServerConfig {
             schedulers: Vec::new(),
             unverified_node_addresses: Vec::new(),
             on_delete: None,
+            pod_table_hint: None,
         }
     }
 }

@@ -59,3 +59,29 @@ fn a_command_waits_for_a_hub_that_is_starting() {
     });
     assert!(succeeds, "the kubeconfig was not written");
 }
+
+#[tokio::test]
+async fn only_a_table_of_pods_on_a_hub_says_where_they_run() {
+    const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    const HINT: &str = "299 - \"a hub runs no pods; `quorate federation kubeconfig` writes a kubeconfig that lists \
+                        those of its member clusters\"";
+
+    for (flag, hint) in [("--hub", Some(HINT)), ("", None)] {
+        let home = tempfile::tempdir().unwrap();
+        let kubeconfig = home.path().join("kubeconfig");
+        let flags = format!("--name a {flag} --kubeconfig {}", kubeconfig.display());
+        let member = Running::start(server(&home.path().join("data"), &flags));
+        member.says("command::server: ready");
+        let client = crate::api::client(&kubeconfig).await;
+
+        for (resource, accept, expected) in
+            [("pods", TABLE, hint), ("pods", "application/json", None), ("services", TABLE, None)]
+        {
+            let request = http::Request::get(format!("/api/v1/{resource}")).header("accept", accept);
+            let response = client.send(request.body(kube::client::Body::empty()).unwrap()).await.unwrap();
+
+            let warning = response.headers().get("warning").map(|value| value.to_str().unwrap());
+            assert_eq!((response.status().as_u16(), warning), (200, expected), "{flag} {resource} {accept}");
+        }
+    }
+}

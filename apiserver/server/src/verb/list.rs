@@ -51,6 +51,11 @@ const INCONSISTENT: &str = "The provided continue parameter is too old to displa
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let presenter = presenter(call, row)?;
+    let is_pod_table = || row.is("", "pods") && matches!(presenter.output.form, Form::Table(_));
+    if let Some(hint) = call.server.settings().pod_table_hint.filter(|_| is_pod_table()) {
+        call.warnings.add(hint);
+    }
+
     let limit = limit(call)?;
     let mut selection = Selection::parse(call, row)?;
     let snapshot = Snapshot::of_list(&call.query, limit)?;
