@@ -20,6 +20,7 @@ use crate::placement::policy::Policy;
 use crate::placement::{CLUSTER_PLACEMENTS, PLACEMENTS};
 
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
+const SERVICES: Resource = Resource::new("v1", "services", "Service");
 /// Without it, the first `kubectl apply` on the hub would remove no field.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Prefixes of the annotations that a cluster's controllers write, and that the hub must not hold to their present values.
@@ -96,9 +97,35 @@ impl Import {
                 annotations[LAST_APPLIED] = manifest;
             }
         }
-        // These would default or refuse the objects that follow them.
-        import.missing.sort_by_key(|template| matches!(&*template.kind.id, kinds::QUOTA | "limitrange"));
+        import.missing.sort_by_key(creation_order);
+        Box::pin(import.refuse_taken_ports(hub, cluster)).await?;
         Ok(import)
+    }
+
+    /// The hub allocates node ports like any cluster. Its own dry run would need the namespace to exist.
+    async fn refuse_taken_ports(&self, hub: &Client, cluster: &str) -> Result<(), Error> {
+        let chosen = self.missing.iter().flat_map(|it| chosen_ports(it).map(move |port| (port, &it.key)));
+        let chosen: BTreeMap<_, _> = chosen.collect();
+        if chosen.is_empty() {
+            return Ok(());
+        }
+
+        let mut taken = BTreeSet::new();
+        let mut compare = |service: Value| {
+            let holder = format!("{}/{}", text(&service, "/metadata/namespace"), text(&service, "/metadata/name"));
+            let ports = node_ports(&service).chain(service["spec"]["healthCheckNodePort"].as_u64());
+            taken.extend(ports.filter_map(|port| Some(format!("{port} of {} (by {holder})", chosen.get(&port)?))));
+        };
+        hub.list_each(&SERVICES, "", "", &mut compare).await?;
+        if taken.is_empty() {
+            return Ok(());
+        }
+
+        Err(Error::Refused(format!(
+            "the node port {} is taken on the hub; change one of the two ports, or label the Service in {cluster} \
+             {LOCAL_LABEL}=true to leave it there",
+            listed(taken, ", ")
+        )))
     }
 
     /// Keeps what users have written, and lists the rest unless an owner accounts for it.
@@ -150,6 +177,26 @@ impl Import {
             result.map_err(|error| Error::Refused(format!("cannot create {key} on the hub: {error}; nothing is adopted, so correct that and repeat the command")))?;
         }
         Ok(())
+    }
+}
+
+fn node_ports(service: &Value) -> impl Iterator<Item = u64> {
+    items(service, "/spec/ports").iter().filter_map(|port| port["nodePort"].as_u64())
+}
+
+/// A template has only the node ports that a user chose.
+fn chosen_ports(template: &Template) -> impl Iterator<Item = u64> {
+    node_ports(&template.body).filter(|_| &*template.kind.id == kinds::SERVICE)
+}
+
+fn creation_order(template: &Template) -> u8 {
+    match &*template.kind.id {
+        kinds::NAMESPACE => 0,
+        // The hub could allocate these ports to a Service that came before.
+        _ if chosen_ports(template).next().is_some() => 1,
+        // These would default or refuse the objects that follow them.
+        kinds::QUOTA | "limitrange" => 3,
+        _ => 2,
     }
 }
 
@@ -216,5 +263,61 @@ async fn refuse_if_placed(hub: &Client, namespace: &Template) -> Result<(), Erro
             policy.name
         ))),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mock;
+
+    /// The user has chosen `chosen` for the port 80. The cluster has allocated the node port of the port 81.
+    fn service(name: &str, chosen: Option<u64>) -> Value {
+        let owned = json!({"f:spec": {"f:ports": {r#"k:{"port":80,"protocol":"TCP"}"#: {"f:nodePort": {}}}}});
+        let ports = json!([
+            {"port": 80, "protocol": "TCP", "nodePort": chosen}, {"port": 81, "protocol": "TCP", "nodePort": 30081},
+        ]);
+        json!({
+            "metadata": {"namespace": "shop", "name": name, "managedFields": [{"fieldsV1": owned}]},
+            "spec": {"ports": ports},
+        })
+    }
+
+    /// Plans the import of two Services into a hub that has one with this spec.
+    async fn plan(spec: Value) -> Result<Vec<String>, String> {
+        let hub = mock::server(move |method, path, _| {
+            assert_eq!(method, http::Method::GET);
+            let path = path.split('?').next().unwrap();
+            let found = match path.split_once("/proxy").map(|(_, below)| below) {
+                Some("/api/v1/namespaces/shop") => return (200, json!({"metadata": {"name": "shop"}})),
+                Some("/api/v1/namespaces/shop/services") => json!([service("api", None), service("web", Some(30080))]),
+                None if path == "/api/v1/namespaces/shop" => return (404, json!({})),
+                None if path == "/api/v1/services" => {
+                    json!([{"metadata": {"namespace": "blog", "name": "front"}, "spec": spec}])
+                }
+                _ => json!([]),
+            };
+            (200, json!({ "items": found }))
+        });
+
+        let import = Box::pin(Import::plan(&hub, "eu", "shop")).await.map_err(|error| error.to_string())?;
+        Ok(import.missing.iter().map(|template| template.key.to_string()).collect())
+    }
+
+    #[tokio::test]
+    async fn a_chosen_node_port_that_is_taken_on_the_hub_is_refused_before_any_write() {
+        for spec in [json!({"ports": [{"nodePort": 30080}]}), json!({"healthCheckNodePort": 30080})] {
+            assert_eq!(
+                plan(spec).await.unwrap_err(),
+                "the node port 30080 of service/web (by blog/front) is taken on the hub; change one of the two ports, \
+                 or label the Service in eu federation.quorate.io/local=true to leave it there"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn chosen_node_ports_are_created_first_and_allocated_ones_do_not_collide() {
+        let order = plan(json!({"ports": [{"nodePort": 30081}]})).await.unwrap();
+        assert_eq!(order, ["namespace/shop", "service/web", "service/api"]);
     }
 }
