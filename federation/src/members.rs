@@ -20,7 +20,7 @@ mod tests;
 pub(crate) mod timers;
 mod withdrawal;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -203,10 +203,9 @@ impl Registry {
     fn replace(&self, objects: Vec<Value>) {
         let silences = objects.iter().filter_map(|object| Recorded::of(object).silence);
         self.0.first_count.get_or_init(|| silences.map(|silence| silence.to).max().unwrap_or_default());
-        for name in self.snapshot().keys() {
-            if !objects.iter().any(|object| text(object, "/metadata/name") == name) {
-                self.remove(name);
-            }
+        let listed: BTreeSet<_> = objects.iter().map(|object| text(object, "/metadata/name")).collect();
+        for name in self.snapshot().keys().filter(|name| !listed.contains(name.as_str())) {
+            self.remove(name);
         }
         // Recorded identities come first, so that a duplicate cannot win by being probed sooner.
         for object in &objects {

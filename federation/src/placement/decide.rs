@@ -1,6 +1,6 @@
 //! Chooses the clusters of one namespace: selection, spread, failover, failback, drain and rebalance.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -168,7 +168,7 @@ fn choose<'a>(spec: &Spec, ranked: &[(Tier, &'a Candidate)]) -> Vec<&'a Candidat
     let healthy = ranked.iter().filter(|(tier, _)| *tier != Tier::Failed).map(|(_, cluster)| *cluster);
     let mut chosen = one_per_region(healthy, spec.min_regions);
     for (_, cluster) in ranked {
-        if !chosen.iter().any(|taken| taken.name == cluster.name) {
+        if chosen.len() < count && !chosen.iter().any(|taken| taken.name == cluster.name) {
             chosen.push(cluster);
         }
     }
@@ -184,10 +184,11 @@ fn one_per_region<'a>(clusters: impl Iterator<Item = &'a Candidate>, limit: usiz
 fn assign(spec: &Spec, previous: &Decision, chosen: &[&Candidate], rebalance: bool) -> Vec<Assignment> {
     // Free capacity changes as the replicas start, so it is read once. A weight of 1 means that none was reported.
     let keeps_weights = spec.divide.by == DivideBy::FreeCapacity && !rebalance;
+    let kept = previous.clusters.iter().filter(|old| keeps_weights && old.weight > 1);
+    let kept: BTreeMap<_, _> = kept.map(|old| (&old.name, old.weight)).collect();
     let assignment = |cluster: &&Candidate| {
         let share = spec.share(&cluster.name).unwrap_or_default();
-        let kept = previous.clusters.iter().find(|old| keeps_weights && old.name == cluster.name && old.weight > 1);
-        let weight = kept.map_or_else(|| weight(spec, cluster), |old| old.weight);
+        let weight = kept.get(&cluster.name).copied().unwrap_or_else(|| weight(spec, cluster));
         let (min_replicas, max_replicas) = (share.min_replicas, share.max_replicas);
         Assignment { name: cluster.name.clone(), weight, min_replicas, max_replicas }
     };

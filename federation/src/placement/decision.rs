@@ -61,7 +61,9 @@ pub fn name(policy: &PolicyName, namespace: &str) -> String {
 
 impl Decision {
     pub fn assigns(&self, cluster: &str) -> bool {
-        self.clusters.iter().any(|assignment| assignment.name == cluster)
+        // Deciding asks this of every cluster. The scan is for a list that a user has edited out of order.
+        self.clusters.binary_search_by(|assignment| assignment.name.as_str().cmp(cluster)).is_ok()
+            || self.clusters.iter().any(|assignment| assignment.name == cluster)
     }
 
     /// Every cluster that runs a workload of this decision, and so needs its other objects.

@@ -45,6 +45,8 @@ pub(crate) fn spawn(hub: &Client, members: &Registry, scope: &Scope) {
         loop {
             let members = Arc::clone(&updates.borrow_and_update());
             follow(&members, &registry, &mut running, &directory, &hub, &parent);
+            // While a snapshot is held, the registry copies all members to change one.
+            drop(members);
             if updates.changed().await.is_err() {
                 return;
             }

@@ -16,9 +16,9 @@ impl Inputs {
     }
 
     /// Whether a claim depends on one of the object's copies. The record stands in for a member that has not been read.
-    fn owns_claims(&self, template: &Template) -> bool {
+    fn owns_claims<'a>(&self, template: &Template, mut holders: impl Iterator<Item = &'a Peer>) -> bool {
         let (key, is_custom) = (&template.key, template.kind.definition.is_some());
-        let is_seen = self.peers.values().any(|peer| {
+        let is_seen = holders.any(|peer| {
             let copies = peer.link.copies.lock();
             let Some(copy) = copies.entries.get(key).and_then(|entry| entry.copy.as_ref()) else { return false };
             copies.claims.of(&key.namespace).is_some_and(|holdings| holdings.depend_on(key, is_custom, copy))
@@ -37,6 +37,11 @@ impl Inputs {
     }
 
     pub(super) fn is_stateful(&self, template: &Template) -> bool {
+        self.is_stateful_in(template, self.peers.values())
+    }
+
+    /// `holders` are at least the members with claims in the namespace.
+    fn is_stateful_in<'a>(&self, template: &Template, holders: impl Iterator<Item = &'a Peer>) -> bool {
         if template.holds_data() && template.is_workload() && quorate_env::bugs::happens("move-deletes-claim-owner") {
             return false;
         }
@@ -44,7 +49,7 @@ impl Inputs {
         let used_claims = || {
             self.units_of(&template.key.namespace).flat_map(|it| it.versions(&template.key)).any(|it| it.uses_claims)
         };
-        template.can_be_pinned() && (template.uses_claims() || used_claims() || self.owns_claims(template))
+        template.can_be_pinned() && (template.uses_claims() || used_claims() || self.owns_claims(template, holders))
     }
 
     /// The objects that the unit places and that must stay with their data, and those of all kinds that own claims.
@@ -52,13 +57,15 @@ impl Inputs {
         let involved = unit.decision.iter().flat_map(|record| record.involved());
         let mut peers = involved.filter_map(|cluster| self.peers.get(cluster));
         let is_early = peers.any(|peer| peer.member.reach != Reach::Unreachable && !peer.has_read(namespace));
-        let has_no_claims =
-            |peer: &Peer| peer.link.copies.lock().claims.of(namespace).is_some_and(|it| it.names.is_empty());
-        let may_own =
-            !self.peers.values().all(has_no_claims) || self.records(namespace).any(|it| !it.owners.is_empty());
+        let has_claims = |peer: &Peer| peer.link.copies.lock().claims.of(namespace).map(|it| !it.names.is_empty());
+        let holders: Vec<_> = self.peers.values().filter(|peer| has_claims(peer) == Some(true)).collect();
+        let may_own = self.peers.values().any(|peer| has_claims(peer) != Some(false))
+            || self.records(namespace).any(|it| !it.owners.is_empty());
+
         let (mut objects, mut owners) = (Vec::new(), BTreeSet::new());
         for template in self.store.templates(namespace) {
-            let (is_stateful, is_owner) = (self.is_stateful(&template), may_own && self.owns_claims(&template));
+            let is_stateful = self.is_stateful_in(&template, holders.iter().copied());
+            let is_owner = may_own && self.owns_claims(&template, holders.iter().copied());
             let is_presumed = !is_stateful && is_early && template.kind.definition.is_some();
             if !(is_stateful || is_owner || is_presumed)
                 || self.claimants(&template).first().is_none_or(|winner| winner.name != unit.name)

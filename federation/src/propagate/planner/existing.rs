@@ -166,7 +166,8 @@ impl Inputs {
         let replaced = self.replaced_homes(record, &object);
         let is_missing = !replaced.is_empty() || home.iter().any(|it| !self.peers.contains_key(&it.name));
 
-        let others = self.peers.keys().filter(|name| is_missing && home.iter().all(|it| it.name != **name));
+        let others =
+            self.peers.keys().take_while(|_| is_missing).filter(|name| home.iter().all(|it| it.name != **name));
         others.chain(replaced).cloned().collect()
     }
 
