@@ -105,8 +105,9 @@ pub(crate) fn spawn(hub: Client, members: Registry, config: &Config, scope: &Sco
 struct Dirty {
     definitions: bool,
     all_policies: bool,
-    /// A member's claims have been listed.
-    claims: bool,
+    all_reports: bool,
+    /// The clusters whose claims or copies have been listed.
+    claims: BTreeSet<String>,
     tombstones: bool,
     /// A webhook configuration on the hub has changed.
     webhooks: bool,

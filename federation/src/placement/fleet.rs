@@ -55,6 +55,16 @@ impl Candidate {
         !matches!(self.health, Health::Lost(_))
     }
 
+    fn change_to(&self, new: &Self) -> Option<Change> {
+        let is_rest_same = (self.capacity == 0) == (new.capacity == 0)
+            && *self == Self { capacity: self.capacity, health: self.health, ..new.clone() };
+        match (is_rest_same, self.health == new.health) {
+            (true, true) => None,
+            (true, false) if self.is_reachable() && new.is_reachable() => Some(Change::Stability),
+            _ => Some(Change::Other),
+        }
+    }
+
     pub(crate) fn is_paused(&self) -> bool {
         self.taints.iter().any(|taint| taint.key == PAUSE_TAINT)
     }
@@ -62,6 +72,14 @@ impl Candidate {
     pub fn is_drained(&self) -> bool {
         self.taints.iter().any(|taint| taint.key == DRAIN_TAINT)
     }
+}
+
+/// How a cluster differs between two views of the fleet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// It has only become [`Health::Stable`], or ceased to be, which matters only to a failback.
+    Stability,
+    Other,
 }
 
 #[derive(Debug, Default)]
@@ -86,13 +104,10 @@ impl Fleet {
     }
 
     /// The clusters of `next` that are new, or differ in a way that could change a decision.
-    pub(crate) fn changed<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = &'a String> {
-        let is_same = |old: &Candidate, new: &Candidate| {
-            (old.capacity == 0) == (new.capacity == 0) && *old == Candidate { capacity: old.capacity, ..new.clone() }
-        };
-        let changed =
-            next.clusters.values().filter(move |new| self.clusters.get(&new.name).is_none_or(|old| !is_same(old, new)));
-        changed.map(|cluster| &cluster.name)
+    pub(crate) fn changed<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = (&'a String, Change)> {
+        next.clusters.iter().filter_map(|(name, new)| {
+            Some((name, self.clusters.get(name).map_or(Some(Change::Other), |old| old.change_to(new))?))
+        })
     }
 
     /// Takes over a newer view, and says whether a stored decision could change. Free capacity moves none.
@@ -100,11 +115,12 @@ impl Fleet {
         let unchanged = self.braking == next.braking
             && self.clusters.len() == next.clusters.len()
             && self.changed(&next).next().is_none();
-        if unchanged {
-            self.clusters = next.clusters;
-        } else {
-            *self = next;
-        }
+
+        let weight = |cluster: &Candidate| cluster.ring_weight;
+        let keeps_ring = self.clusters.keys().eq(next.clusters.keys())
+            && self.clusters.values().map(weight).eq(next.clusters.values().map(weight));
+        let ring = if keeps_ring { std::mem::take(&mut self.ring) } else { next.ring };
+        *self = Self { ring, ..next };
         !unchanged
     }
 }
@@ -112,8 +128,10 @@ impl Fleet {
 /// Whether so many clusters were lost together that the fault is more likely the hub's own network: at least two, and
 /// more than a third of all. `lost_for` has one entry for each cluster that is still unreachable.
 pub fn brakes(lost_for: &[Duration], total: usize) -> bool {
-    lost_for.iter().any(|first| {
-        let together = lost_for.iter().filter(|other| (*first..=*first + BRAKE_WINDOW).contains(*other)).count();
+    let mut sorted = lost_for.to_vec();
+    sorted.sort_unstable();
+    sorted.iter().enumerate().any(|(index, first)| {
+        let together = sorted[index..].partition_point(|other| *other <= *first + BRAKE_WINDOW);
         together >= 2 && together * 3 > total
     })
 }

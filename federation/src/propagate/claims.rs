@@ -164,7 +164,7 @@ pub(super) async fn follow(link: &Link) {
             claims.see(claim, true);
         }
         link.inspect.notify_one();
-        link.hub.mark(|dirty| dirty.claims = true);
+        link.hub.mark(|dirty| dirty.claims.extend([link.name.clone()]));
     };
     let source = Source::new(&link.rest, CLAIMS);
     tokio::join!(watcher::run(&source, &mut sink), refresh(link));

@@ -26,6 +26,8 @@ pub(super) const HANDOVER_MANAGER: &str = "quorate-federation-handover";
 const REPAIR_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a member may go on counting pods as ready that a scale-down deletes. Its controllers read caches.
 pub(super) const SCALE_DOWN_LAG: Duration = Duration::from_secs(10);
+/// The message of a CronJob that the member would accept. See [`render::Adaptation::has_old_copy`].
+pub(super) const ON_STANDBY: &str = "starts once its copy in another cluster is gone, so that no Job runs twice";
 /// The roles of one member share this many locks.
 const ROLE_LOCKS: usize = 32;
 
@@ -191,6 +193,8 @@ pub(super) struct Entry {
     /// The latest list of its kind has shown an object of this name.
     pub is_listed: bool,
     pub busy: bool,
+    /// The copy is in order, and is only written for [`Link::fence`].
+    pub is_fencing: bool,
     pub failures: u32,
     pub written: Option<Instant>,
     pub retry_at: Option<Instant>,
@@ -203,6 +207,10 @@ impl Entry {
 
     pub(super) fn is_applied(&self) -> bool {
         matches!(self.outcome, Some((State::Applied, _)))
+    }
+
+    pub(super) fn is_on_standby(&self) -> bool {
+        self.outcome.as_ref().is_some_and(|(_, message)| **message == *ON_STANDBY)
     }
 
     /// Whether the copy is in order if it has the rendered content. Replicas, claims, Namespaces and copies without a mark
@@ -391,6 +399,7 @@ impl Link {
         let has_waited = matches!((&want, &entry.want), (Want::Wait(step, _), Want::Leave(taken)) if step == taken);
         if entry.want != want && !(has_waited && is_reachable) {
             (entry.want, entry.outcome, entry.failures, entry.surplus) = (want, None, 0, None);
+            entry.is_fencing = false;
             // The end of a list queues the copies of its kind.
             if copies.kinds.get(&key.kind) != Some(&Listing::Outstanding) {
                 copies.kinds.entry(Arc::clone(&key.kind)).or_insert(Listing::Outstanding);
@@ -438,6 +447,7 @@ impl Link {
         let copies = &mut *self.copies.lock();
         let Some(entry) = copies.entries.get_mut(key) else { return };
         let version = entry.copy.as_ref().map(|copy| copy.resource_version.clone());
+        entry.is_fencing = true;
         if entry.unanswered != version {
             entry.unanswered = version;
             copies.queue.insert(key.clone());
@@ -508,6 +518,7 @@ impl Link {
         if changed && entry.verified.is_none() && matches!(entry.want, Want::Apply(_) | Want::Undecided) {
             entry.unverified = Some(content);
         }
+        entry.is_fencing &= !changed;
         let replan = entry.want == Want::Undecided || changed && entry.target().is_none();
         if changed && !entry.is_settled() {
             let at = entry.written.map_or(now, |written| written + REPAIR_INTERVAL);

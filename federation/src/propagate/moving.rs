@@ -196,6 +196,10 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
                         })
                     })
                 }
+                Some(State::Failed) if entry.is_fencing && entry.copy.is_some() => {
+                    Some("it refuses the write of the hub's new leader".to_owned())
+                }
+                Some(State::Pending) if entry.is_on_standby() => None,
                 Some(State::Existing) => None,
                 Some(State::Foreign) if !runs => None,
                 Some(State::Foreign | State::Failed) => {

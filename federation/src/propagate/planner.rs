@@ -6,6 +6,7 @@
 
 mod accounts;
 mod autoscalers;
+mod cron_jobs;
 mod data;
 mod dependents;
 mod existing;
@@ -129,6 +130,8 @@ struct Index {
     needed: BTreeMap<Arc<str>, BTreeMap<String, Arc<str>>>,
     released: BTreeMap<ObjectKey, releases::Released>,
     skipped_webhooks: Vec<Skipped>,
+    /// The CronJobs that are changing clusters.
+    handovers: BTreeSet<ObjectKey>,
 }
 
 /// The hub's objects that are neither templates nor policies.
@@ -348,7 +351,10 @@ impl Planner {
         if new.definitions {
             self.inputs.store.follow(&self.watches.definitions.all());
         }
-        if new.claims {
+        if std::mem::take(&mut self.dirty.all_reports) {
+            self.dirty.reports.extend(self.inputs.units.keys().cloned());
+        }
+        if !new.claims.is_empty() {
             let has_data = |unit: &Unit| {
                 let record = unit.decision.as_ref();
                 record.is_some_and(|it| it.pinned.len() + it.owners.len() + it.retained.len() > 0)
@@ -356,7 +362,9 @@ impl Planner {
                     || unit.notes.iter().any(|note| note.reason == "ClaimsPinned")
             };
             let concerned = self.inputs.units.iter().filter(|(_, units)| units.values().any(has_data));
-            self.dirty.namespaces.extend(concerned.map(|(namespace, _)| Arc::clone(namespace)));
+            for (namespace, _) in concerned {
+                self.dirty.sites.entry(Arc::clone(namespace)).or_default().extend(new.claims.iter().cloned());
+            }
         }
         self.inputs.policies.wide_mistakes.clear();
         self.dirty.tombstones |= new.tombstones;

@@ -1,5 +1,7 @@
 //! Which clusters get an object and with how many replicas, under all that a policy and its record say.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::kinds;
@@ -48,6 +50,17 @@ pub(super) fn of<'a>(template: &Template, record: &'a Record, behaviour: &Behavi
     }
     let is_complete = limited.iter().sum::<u32>() >= plain.iter().filter_map(|(_, replicas)| *replicas).sum::<u32>();
     if is_complete { names.zip(limited.into_iter().map(Some)).collect() } else { plain }
+}
+
+/// The part of [`of`] for these clusters, without a look at the others. `None` for an object that clusters may share.
+pub(super) fn of_whole<'a>(template: &Template, record: &Record, among: &'a BTreeSet<String>) -> Option<Shares<'a>> {
+    if template.can_be_pinned() || matches!(&*template.kind.id, kinds::QUOTA | kinds::BUDGET) {
+        return None;
+    }
+
+    let is_involved =
+        |name: &&String| record.assigns(name) || record.pinned.values().flatten().any(|home| home.name == **name);
+    Some(among.iter().filter(is_involved).map(|name| (name.as_str(), None)).collect())
 }
 
 /// The replicas of each of the record's clusters. They sum to less than the template's if the limits do.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::grants::Clearance;
 use super::kinds::{Kind, ObjectKey, within};
-use super::link::{Entry, HANDOVER_MANAGER, Link, Observed, Surplus, Want, digest};
+use super::link::{Entry, HANDOVER_MANAGER, Link, ON_STANDBY, Observed, Surplus, Want, digest};
 use super::marks::{self, Origin};
 use super::render::{self, Target};
 use super::report::{DRIFTED, State};
@@ -306,6 +306,12 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     }
     if let Some(message) = Box::pin(order::awaited(link, task, target)).await? {
         return Ok(Done::Unsettled(State::Pending, message));
+    }
+    // A suspended copy would not do: when it is resumed, it repeats the last Job that the old copy has started.
+    if target.adaptation.has_old_copy && copy.is_none_or(|copy| copy.marks.was_stopped) {
+        let request = Request::apply(path, FIELD_MANAGER, &body).query("fieldValidation", "Strict");
+        link.rest.request(&request.query("dryRun", "All")).await?;
+        return Ok(Done::Unsettled(State::Pending, ON_STANDBY.to_owned()));
     }
 
     let _role_lock = match Box::pin(grants::clear(link, task, &body)).await? {

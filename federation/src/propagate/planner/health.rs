@@ -54,6 +54,7 @@ fn pods(template: &Template, part: &Part<'_>) -> Option<(u64, u64)> {
 /// `proven` is the copy's entry in [`Proven`].
 fn assess(entry: &Entry, template: &Template, is_reported: bool, proven: &mut Option<u64>) -> Readiness {
     match &entry.outcome {
+        _ if entry.is_on_standby() => return Readiness::Ready,
         Some((State::Foreign, _)) if !template.can_be_pinned() => return Readiness::Ready,
         Some((State::Failed | State::Foreign, message)) => return Readiness::NotReady(message.to_string()),
         Some((State::Applied, _)) => {}

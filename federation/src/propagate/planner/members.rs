@@ -16,7 +16,7 @@ use crate::cluster::{CLUSTERS, COPIES_FINALIZER};
 use crate::members::capacity::Strain;
 use crate::members::timers::Timers;
 use crate::members::{MemberCluster, Reach};
-use crate::placement::fleet::{Candidate, Fleet, Health, STABLE_AFTER, brakes};
+use crate::placement::fleet::{Candidate, Change, Fleet, Health, STABLE_AFTER, brakes};
 use crate::propagate::kinds::within;
 use crate::propagate::link::Link;
 use crate::propagate::outbox::{Slot, Written};
@@ -140,7 +140,20 @@ impl Planner {
             self.dirty_all_namespaces();
         } else {
             let fleets = &self.inputs.fleets;
-            self.dirty.fleet |= fleets.all.changed(&all).chain(fleets.serving.changed(&serving)).next().is_some();
+            let mut stable = BTreeSet::new();
+            for (cluster, change) in fleets.all.changed(&all).chain(fleets.serving.changed(&serving)) {
+                match change {
+                    Change::Stability => drop(stable.insert(cluster)),
+                    Change::Other => self.dirty.fleet = true,
+                }
+            }
+
+            for (namespace, units) in self.inputs.units.iter().filter(|_| !stable.is_empty()) {
+                let displaced = units.values().filter_map(|unit| unit.decision.as_ref()).flat_map(|it| &it.displaced);
+                for cluster in displaced.filter(|cluster| stable.contains(cluster)) {
+                    self.dirty.site(namespace, cluster);
+                }
+            }
         }
         self.inputs.fleets.all.update(all);
         self.inputs.fleets.serving.update(serving);
@@ -250,12 +263,10 @@ impl Planner {
         if old.cluster.lacks_ready_nodes() != member.cluster.lacks_ready_nodes() {
             peer.nodes_changed = self.inputs.members.now();
         }
-        if was_complete != complete || old.reach != member.reach {
-            self.dirty.reports.extend(self.inputs.units.keys().cloned());
-        }
+        self.dirty.all_reports |= was_complete != complete || old.reach != member.reach;
         if std::mem::replace(&mut peer.is_read, is_read) != is_read {
-            self.inputs.hub.mark(|dirty| dirty.claims = true);
-            self.dirty.reports.extend(self.inputs.units.keys().cloned());
+            self.inputs.hub.mark(|dirty| dirty.claims.extend([name.to_owned()]));
+            self.dirty.all_reports = true;
         }
         let is_lost = old.is_reachable() && !member.is_reachable();
         if peer.follow_pause() || is_lost || old.cluster.metadata.labels != member.cluster.metadata.labels {

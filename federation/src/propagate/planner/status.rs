@@ -161,6 +161,7 @@ impl Planner {
                 self.dirty.namespaces.insert(Arc::clone(&namespace));
             }
             self.replan_budgets(&namespace);
+            self.replan_handovers(&namespace);
             self.replan_quotas(&namespace);
             self.replan_autoscalers(&namespace);
             self.replan_releases(&namespace);

@@ -109,7 +109,9 @@ impl Inputs {
         let Some((unit, (policy, decision))) = winner.and_then(|unit| Some((unit, unit.settled()?))) else {
             return targets;
         };
-        let mut shares = shares::of(template, decision, &unit.behaviour);
+        let mut shares = among
+            .and_then(|among| shares::of_whole(template, decision, among))
+            .unwrap_or_else(|| shares::of(template, decision, &unit.behaviour));
         if let Some(namespace) = self.release_of(template).filter(|_| unit.follows_releases(&key.namespace)) {
             let record = self.unit_of_release(&namespace, policy).and_then(|unit| unit.decision.as_ref());
             shares.retain(|(cluster, _)| record.is_some_and(|record| record.involved().contains(cluster)));
@@ -173,7 +175,7 @@ impl Planner {
         // The ordinals that one cluster has taken decide those of the others.
         let shares_ordinals = |unit: &Unit| unit.decision.as_ref().is_some_and(|it| !it.ordinal_blocks.is_empty());
         let is_coupled = &*key.kind == kinds::STATEFUL_SET && self.inputs.units_of(&key.namespace).any(shares_ordinals);
-        let among = among.filter(|_| !is_coupled);
+        let among = among.filter(|_| !is_coupled && !self.inputs.may_hand_over(key));
 
         // Read on both sides of the template, which the watch may withhold or release at any moment.
         let was_withheld = self.inputs.store.is_withheld(key);
@@ -218,6 +220,7 @@ impl Planner {
         if let Some((_, record)) = winner.and_then(Unit::settled).filter(|(_, record)| !record.stateful.is_empty()) {
             wanted.untouched.extend(self.inputs.unidentified(record, key));
         }
+        let has_old_copy = winner.is_some_and(|unit| self.inputs.hand_over(key, unit, &mut wanted));
         let definition = self.inputs.kind_of(key).and_then(|kind| kind.definition.clone());
         let definition = template.as_ref().map_or(definition, |template| template.kind.definition.clone());
         let placed = wanted.targets.iter().filter(|_| definition.is_some());
@@ -228,6 +231,7 @@ impl Planner {
 
         let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
         self.note_conflict(key, &policies);
+        self.note_handover(key, has_old_copy);
         self.note_unplaced(key, policies.is_empty() && template.as_deref().is_some_and(Template::needs_placement));
         self.index_release(key, template.as_deref(), !policies.is_empty());
         if let Some(definition) = definition.filter(|_| template.is_some() || !placed.is_empty()) {
@@ -266,11 +270,13 @@ impl Planner {
                 let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
                 let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));
                 let is_deferred = wanted.deferred.contains(name);
+                let is_handed_over = wanted.is_handed_over && is_reachable;
                 let is_recalled = diversion.is_some_and(|diversion| diversion.from.as_ref() == Some(name));
                 let leftover: Otherwise<'_> = &|copy, neighbours| match self.inputs.leftover(subject, copy, neighbours)
                 {
                     Want::Leave(_) if is_deferred => Want::Keep(Kept::Staged),
                     Want::Wait(step, _) if is_recalled && !has_started(&copy.status) => Want::Leave(step),
+                    Want::Wait(step, _) if is_handed_over => Want::Leave(step),
                     Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
                     want => want,
                 };

@@ -1,4 +1,5 @@
 mod applications;
+mod cron_jobs;
 mod evidence;
 mod existing;
 mod fit;
@@ -6,6 +7,7 @@ mod grants;
 mod lab;
 mod late_writes;
 mod operating;
+mod replanning;
 mod rollouts;
 mod server;
 
@@ -34,6 +36,7 @@ fn with(mut spec: Value, field: &str, value: Value) -> Value {
 fn create(server: &Server, kind: &str, name: &str, spec: Value) {
     let api_version = match kind {
         "Deployment" | "StatefulSet" => "apps/v1",
+        "CronJob" => "batch/v1",
         "Database" => "example.com/v1",
         _ => "v1",
     };
@@ -695,29 +698,4 @@ async fn no_copy_is_deleted_while_it_or_a_claim_beside_it_does_not_decode() {
         assert_eq!(lab.eu.deletions(), Vec::<Value>::new(), "{plural}");
         lab.depose();
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_change_in_one_cluster_replans_only_its_copies() {
-    let mut lab = Lab::new();
-    for cluster in ["eu", "us"] {
-        create(&lab.hub, "Secret", cluster, Value::Null);
-        lab.place(cluster, with(only(cluster), "resources", json!([{ "name": cluster }]))).await;
-    }
-
-    create(&lab.hub, "Secret", "both", Value::Null);
-    lab.place("both", json!({"resources": [{"name": "both"}]})).await;
-    let in_us = (3, ["namespace/shop", "secret/both", "secret/us"].map(str::to_owned).to_vec());
-
-    lab.us.patch(CLAIMS, "shop", "data", &json!({}));
-    lab.hub.rest().env().clock.sleep(super::TICK).await;
-    assert_eq!(lab.replanned(), in_us, "a new claim");
-
-    lab.settle().await;
-    lab.lost.insert("us");
-    assert_eq!(lab.replanned(), in_us, "an outage");
-
-    lab.settle().await;
-    lab.statuses["eu"]["free"] = json!({"cpu": "1", "memory": "1Gi"});
-    assert_eq!(lab.replanned(), (0, Vec::new()), "a change that no target depends on");
 }

@@ -52,7 +52,7 @@ fn awaited_copy(copies: &Copies, target: &Target, is_new: bool) -> Option<String
                 }
                 Some(_) => false,
             };
-            is_served && is_due && entry.target().is_some() && entry.copy.is_none()
+            is_served && is_due && !entry.is_on_standby() && entry.target().is_some() && entry.copy.is_none()
         })
     };
     services.find(is_unwritten).map(|service| format!("waits for the copies in namespace {}", service.namespace))

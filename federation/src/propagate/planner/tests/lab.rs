@@ -25,6 +25,8 @@ pub(super) struct Lab {
     pub us: Server,
     /// The members that the hub cannot reach.
     pub lost: BTreeSet<&'static str>,
+    /// The members that have been reachable for long enough to fail back to.
+    pub stable: BTreeSet<&'static str>,
     pub drained: BTreeSet<&'static str>,
     pub paused: BTreeSet<&'static str>,
     pub is_upgraded: bool,
@@ -58,6 +60,7 @@ impl Lab {
             eu,
             us,
             lost: BTreeSet::new(),
+            stable: BTreeSet::new(),
             drained: BTreeSet::new(),
             paused: BTreeSet::new(),
             is_upgraded: true,
@@ -109,7 +112,11 @@ impl Lab {
                 error: String::new(),
                 left: CancellationToken::new(),
             };
-            let health = if is_lost { Health::Lost(Some(Duration::MAX)) } else { Health::Reachable };
+            let health = match (is_lost, self.stable.contains(name)) {
+                (true, _) => Health::Lost(Some(Duration::MAX)),
+                (false, true) => Health::Stable,
+                (false, false) => Health::Reachable,
+            };
             candidates.push(Candidate::of(&member.cluster, health));
             planner.follow_member(name, &member);
             planner.follow_strain(name, self.strains.get(name).cloned().unwrap_or_default());
@@ -127,6 +134,11 @@ impl Lab {
         let objects = planner.dirty.statuses.iter().map(ToString::to_string).collect();
         self.leader = Some(planner);
         (copies, objects)
+    }
+
+    /// The namespaces that were decided or planned since the last reports.
+    pub(super) fn revisited(&self) -> Vec<String> {
+        self.leader.as_ref().unwrap().dirty.reports.iter().map(ToString::to_string).collect()
     }
 
     pub(super) async fn pass(&mut self, time: Duration) {

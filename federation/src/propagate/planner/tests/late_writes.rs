@@ -70,3 +70,24 @@ async fn a_release_without_a_confirmation_outlasts_the_leader_once_no_write_can_
     lab.settle().await;
     assert_eq!(lab.copies("deployments", "web"), [Some(4), None]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_ends_a_move_whose_ready_replacement_refuses_only_the_write_of_a_new_leader() {
+    for (replicas, left_in_eu) in [(3, None), (4, Some(3))] {
+        let mut lab = shop().await;
+        lab.place("shop", with(only("us"), "moveTimeout", json!("1m"))).await;
+        lab.depose();
+        make_ready(&lab.us, "deployments", "web");
+        lab.us.refuse_writes(Some("deployments"));
+        lab.settle().await;
+        assert_eq!(
+            lab.summary("eu"),
+            "DeletionPending: waits for deployment.apps/web in us (it refuses the write of the hub's new leader)"
+        );
+
+        create(&lab.hub, "Deployment", "web", json!({ "replicas": replicas }));
+        lab.pass(LONG).await;
+        assert_eq!(lab.copies("deployments", "web"), [left_in_eu, Some(3)]);
+        lab.depose();
+    }
+}
