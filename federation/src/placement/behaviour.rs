@@ -1,6 +1,6 @@
 //! The fields of a Placement that make it place an application rather than single objects.
 //!
-//! Each is off when it is absent, so a Placement that an earlier release stored keeps its meaning.
+//! Each has its earlier behaviour when it is absent, so a Placement that an earlier release stored keeps its meaning.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::health_rule::HealthRule;
-use super::policy::{Filter, Period, Selection};
+use super::policy::{Filter, Period, Selection, Spec};
 use super::registry;
 use super::rollout::Strategy;
 use crate::client::text;
@@ -34,7 +34,7 @@ pub(crate) struct Behaviour {
     pub health_check_exprs: Vec<Arc<HealthRule>>,
     pub cluster_groups: Vec<Selection>,
     place_by_fit: bool,
-    pub reuse_claims: bool,
+    reuse_claims: Option<bool>,
     pub image_registries: Vec<registry::Rule>,
 }
 
@@ -80,6 +80,12 @@ impl Behaviour {
 
     pub(crate) fn places_by_fit(&self) -> bool {
         self.place_by_fit || !self.cluster_groups.is_empty()
+    }
+
+    /// Whether a workload may return to the claims that it left. A failover with `moveClaims` starts it on whatever
+    /// the other cluster has, at any time, so its storage is replicated or its data is expendable.
+    pub(crate) fn reuses_claims(&self, spec: &Spec) -> bool {
+        self.reuse_claims.unwrap_or(spec.move_claims && spec.failover_after().is_some())
     }
 
     pub(crate) fn omits_defaults(&self) -> bool {

@@ -39,7 +39,7 @@ fn a_stored_placement_keeps_its_meaning() {
     assert_eq!(Policy::parse(&stored).invalid, None);
 
     let behaviour = Behaviour::of(&stored);
-    assert!(behaviour.reuse_claims && behaviour.places_by_fit());
+    assert!(behaviour.reuses_claims(&Policy::parse(&stored).spec) && behaviour.places_by_fit());
     assert!(behaviour.health_check_exprs[0].is_for("example.com", "Stream"));
     assert_eq!(behaviour.named_clusters().collect::<Vec<_>>(), ["us", "eu"]);
 

@@ -197,7 +197,20 @@ async fn add_behaviour(hub: &Client, spec: &mut Value, old: Option<&Value>) -> a
             spec[field] = value.clone();
         }
     }
+
+    // Below its feature level the field is declared, with a rule that refuses it.
+    let is_accepted = |field: &Value| field.is_object() && field["x-kubernetes-validations"].is_null();
+    let is_new_default = implies_reuse(spec) && !old.is_some_and(|old| implies_reuse(&old["spec"]));
+    if is_new_default && declared.is_none_or(|declared| is_accepted(&declared["reuseClaims"])) {
+        spec["reuseClaims"] = json!(false);
+    }
     Ok(())
+}
+
+/// Whether workloads return to outdated claims only because `reuseClaims` is absent.
+fn implies_reuse(spec: &Value) -> bool {
+    let fails_over = !spec["failover"].is_null() || !spec["atMostOne"].is_null();
+    fails_over && spec["moveClaims"] == true && spec["reuseClaims"].is_null()
 }
 
 fn period(duration: Duration) -> String {

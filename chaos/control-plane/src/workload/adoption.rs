@@ -77,7 +77,7 @@ fn placement(away: &str) -> Value {
     let spec = json!({
         "strategy": "Divide", "divide": {"clusters": [{"name": away, "weight": 2}, {"name": "*", "weight": 1}]},
         "adopt": true, "autoscaling": "Hub", "quota": "Hub", "ownedFields": "Written", "dependents": "Follow",
-        "lostWithoutNodes": true, "failover": {"after": "2s"},
+        "lostWithoutNodes": true, "failover": {"after": "2s"}, "reuseClaims": false,
     });
     object(FEDERATION, "Placement", EXISTING, EXISTING, spec)
 }

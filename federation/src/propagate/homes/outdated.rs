@@ -1,7 +1,8 @@
 //! Keeps a workload from returning to claims that lack what it has written elsewhere since.
 //!
 //! `moveClaims` accepts an empty claim, which an application notices. An outdated one looks healthy, so it takes
-//! `reuseClaims` too. A claim in a cluster where the workload never was is not outdated: a user has prepared it.
+//! `reuseClaims` too, which `failover` implies. A claim in a cluster where the workload never was is not outdated: a
+//! user has prepared it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ impl Situation<'_> {
         placed: &Clusters,
         wanted: &[Assignment],
     ) -> Option<(Vec<Assignment>, Note)> {
-        let is_allowed = self.behaviour.reuse_claims || quorate_env::bugs::happens("move-reuses-outdated-claim");
+        let is_allowed =
+            self.behaviour.reuses_claims(&self.policy.spec) || quorate_env::bugs::happens("move-reuses-outdated-claim");
         let adds_duplicate = !self.next.divided && placed.is_subset(&names(wanted));
         if is_allowed || !self.is_upgraded || adds_duplicate || template.finished || self.runs_everywhere(template) {
             return None;
@@ -125,29 +127,41 @@ impl Situation<'_> {
     /// Warnings about the claims that an earlier move left behind, and that a workload returns to under `record`.
     pub(in crate::propagate) fn reuse_warnings(&self, templates: &[Arc<Template>], record: &Record) -> Vec<String> {
         let mut warnings = Vec::new();
-        for template in templates.iter().filter(|it| !it.finished && self.previous.home(&it.key.to_string()).is_some())
-        {
+        for template in templates.iter().filter(|it| !it.finished) {
+            let object = template.key.to_string();
+            let Some(home) = record.home(&object) else { continue };
             let clusters = |record: &Record| -> Clusters {
                 let shares = shares::of(template, record, self.behaviour).into_iter();
                 shares.filter(|(_, replicas)| *replicas != Some(0)).map(|(cluster, _)| cluster.to_owned()).collect()
             };
-            let before = self
-                .previous
-                .retained
-                .get(&template.key.to_string())
-                .map_or_else(|| clusters(self.previous), |home| names(home));
 
-            for cluster in clusters(record).difference(&before).filter(|_| record.clusters != self.previous.clusters) {
+            // A scale-up or a new workload can reach such a claim while the clusters stay the same.
+            let outdated = self.recorded_outdated(template);
+            let is_recorded = |cluster: &String| {
+                keys(template).filter_map(|key| record.outdated.get(&key)).any(|left| left.contains(cluster))
+            };
+            let mut entered = outdated.clone();
+            entered.retain(|it| !is_recorded(it) && running_in(template, home, record).contains(it));
+
+            let mut before = Clusters::new();
+            if self.previous.home(&object).is_some() && record.clusters != self.previous.clusters {
+                before = self.previous.retained.get(&object).map_or_else(|| clusters(self.previous), |it| names(it));
+                entered.extend(&clusters(record) - &before);
+            }
+            let written = if before.is_empty() { "other clusters".to_owned() } else { listed(&before, ", ") };
+
+            for cluster in &entered {
                 let claims = match self.bound(cluster) {
                     Some(bound) => listed(bound.keys().filter(|claim| uses(template, claim)), ", "),
-                    None if self.previous.former.contains(cluster) => "any claim that it left".to_owned(),
+                    None if self.previous.former.contains(cluster) || outdated.contains(cluster) => {
+                        "any claim that it left".to_owned()
+                    }
                     None => continue,
                 };
                 if !claims.is_empty() {
                     warnings.push(format!(
-                        "{} reuses {claims} in {cluster}, which lacks what was written in {}; restore or delete that claim",
-                        template.key,
-                        listed(&before, ", ")
+                        "{object} reuses {claims} in {cluster}, which lacks what was written in {written}; unless the \
+                         storage is replicated, restore or delete that claim"
                     ));
                 }
             }

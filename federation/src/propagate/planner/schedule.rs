@@ -87,7 +87,7 @@ impl Inputs {
         });
         record.identities = self.identities(previous, &record, unit);
         let next = &mut record.decision;
-        next.added.retain(|cluster, _| next.clusters.iter().any(|assignment| assignment.name == *cluster));
+        next.added = std::mem::take(&mut next.added).into_iter().filter(|(cluster, _)| next.assigns(cluster)).collect();
         for new in next.clusters.iter().filter(|new| !previous.clusters.is_empty() && !previous.assigns(&new.name)) {
             // Even after the clock has been set back, no existing Job may count as younger, and so move.
             let newest = self.store.templates(namespace).iter().map(|template| template.created).max();
@@ -208,7 +208,7 @@ impl Planner {
             // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
             let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
             let message = if moved { Some(describe(&next)) } else { fitted.map(|(_, message)| message) };
-            let write = store(rest, Arc::clone(&unit.name), next, policy.zip(message), warnings);
+            let write = store(rest, Arc::clone(&unit.name), next, policy, message, warnings);
             self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
         }
         if has_lookups {
@@ -258,7 +258,8 @@ async fn store(
     rest: Client,
     name: Arc<str>,
     decision: Record,
-    announce: Option<(Arc<Value>, String)>,
+    policy: Option<Arc<Value>>,
+    message: Option<String>,
     warnings: Vec<String>,
 ) -> Written {
     let path = DECISIONS.path("", &name);
@@ -277,9 +278,11 @@ async fn store(
         }
         rest.env().clock.sleep(backoff.next_delay()).await;
     };
-    if let Some((policy, message)) = announce.filter(|_| !decision.clusters.is_empty()) {
-        let severity = if decision.reason == "FailedOver" { Severity::Warning } else { Severity::Normal };
-        record_event(&rest, &policy, severity, &decision.reason, &message).await;
+    if let Some(policy) = policy.filter(|_| !decision.clusters.is_empty()) {
+        if let Some(message) = message {
+            let severity = if decision.reason == "FailedOver" { Severity::Warning } else { Severity::Normal };
+            record_event(&rest, &policy, severity, &decision.reason, &message).await;
+        }
         if !warnings.is_empty() {
             record_event(&rest, &policy, Severity::Warning, "OutdatedClaim", &listed(warnings, ". ")).await;
         }

@@ -246,7 +246,7 @@ async fn a_workload_returns_to_an_outdated_claim_only_if_the_user_allows_it() {
 async fn a_claim_stays_outdated_through_a_division_a_failover_a_rename_and_another_placement() {
     let mut lab = moved().await;
     create(&lab.hub, "StatefulSet", "db", json!({"replicas": 4}));
-    lab.place("shop", json!({"strategy": "Divide", "moveClaims": true, "failover": {}})).await;
+    lab.place("shop", json!({"strategy": "Divide", "moveClaims": true, "reuseClaims": false, "failover": {}})).await;
     assert_eq!(lab.copies("statefulsets", "db"), [Some(0), Some(4)]);
 
     lab.lost.insert("us");
@@ -262,6 +262,55 @@ async fn a_claim_stays_outdated_through_a_division_a_failover_a_rename_and_anoth
     lab.place("next", with(moving_to("paris"), "priority", json!(1))).await;
     assert_eq!(pods_in_eu(&lab), [0, 0]);
     assert_eq!(lab.reasons("next"), ["OutdatedClaim"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_placement_with_failover_fails_back_with_a_warning_unless_it_forbids_the_reuse() {
+    let reused = "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; unless the storage \
+                  is replicated, restore or delete that claim";
+    let held = "statefulset.apps/db does not return to eu, where data-db-0 lacks what was written in us; delete that \
+                claim to start empty, or set spec.reuseClaims";
+    for (reuse_claims, pods, warning) in [(None, 1, reused), (Some(false), 0, held)] {
+        let mut lab = Lab::new();
+        let weights = json!({"clusters": [{"name": "eu", "weight": 9}, {"name": "us"}]});
+        let spec = json!({
+            "strategy": "Divide", "divide": weights, "moveClaims": true, "failover": {"failback": "Automatic"},
+        });
+        create(&lab.hub, "StatefulSet", "db", stateful_set(1, "Retain"));
+        lab.place("shop", spec).await;
+        lab.hub.patch("placements", "shop", "shop", &json!({"spec": {"reuseClaims": reuse_claims}}));
+        bind(&lab.eu, "data-db-0");
+        lab.settle().await;
+
+        lab.lost.insert("eu");
+        lab.settle().await;
+        bind(&lab.us, "data-db-0");
+        make_ready(&lab.us, "statefulsets", "db");
+        lab.lost.clear();
+        lab.settle().await;
+        assert_eq!(lab.copies("statefulsets", "db"), [Some(0), Some(1)]);
+
+        lab.stable.insert("eu");
+        lab.settle().await;
+        assert_eq!(lab.copies("statefulsets", "db")[0], Some(pods));
+        assert_eq!(lab.events("OutdatedClaim"), [warning]);
+        lab.depose();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scale_up_onto_an_outdated_claim_is_reported_although_the_clusters_stay_the_same() {
+    let mut lab = moved().await;
+    let weights = json!({"clusters": [{"name": "eu"}, {"name": "us", "weight": 2}]});
+    lab.place("shop", json!({"strategy": "Divide", "divide": weights, "moveClaims": true, "failover": {}})).await;
+    let earlier = lab.events("OutdatedClaim").len();
+
+    create(&lab.hub, "StatefulSet", "db", json!({"replicas": 3}));
+    lab.settle().await;
+    assert_eq!(lab.copies("statefulsets", "db"), [Some(1), Some(2)]);
+    let warning = "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in other clusters; unless \
+                   the storage is replicated, restore or delete that claim";
+    assert_eq!(lab.events("OutdatedClaim")[earlier..], [warning]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -297,7 +346,8 @@ async fn below_level_9_a_move_back_only_names_the_outdated_claim() {
     assert_eq!(pods_in_eu(&lab), [1, 0]);
     assert_eq!(
         lab.events("OutdatedClaim").last().unwrap(),
-        "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; restore or delete that claim"
+        "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; unless the storage is \
+         replicated, restore or delete that claim"
     );
 }
 
