@@ -1,6 +1,6 @@
 //! A hash of a state's contents, by which a restored store is compared with the one that was backed up.
 
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::disk::{DiskError, Family, View};
 use crate::raft::machine;
@@ -23,20 +23,26 @@ impl StateDigest {
 
 /// Gives up when `is_cancelled` says so.
 pub(crate) fn of(view: &dyn View, is_cancelled: &dyn Fn() -> bool) -> Result<StateDigest, DiskError> {
-    let mut hash = Sha256::new_with_prefix(mvcc::scalars(view)?.revision.to_be_bytes());
+    // ring has assembly for processors without SHA extensions, where sha2 has only portable code.
+    let mut hash = Context::new(&SHA256);
+    hash.update(&mvcc::scalars(view)?.revision.to_be_bytes());
+
     for family in [Family::Current, Family::Counters, Family::Expiry] {
-        hash.update(family.name());
+        hash.update(family.name().as_bytes());
         let mut cursor = view.cursor(family, &[], &[])?;
         while let Some((key, value)) = cursor.entry() {
             if is_cancelled() {
                 return Err(DiskError::Io("the store is closing".to_owned()));
             }
             for part in [key, value] {
-                hash.update((part.len() as u64).to_be_bytes());
+                hash.update(&(part.len() as u64).to_be_bytes());
                 hash.update(part);
             }
             cursor.advance()?;
         }
     }
-    Ok(StateDigest { index: machine::applied(view)?.log_id.map_or(0, |id| id.index), hash: hash.finalize().into() })
+
+    let mut digest = StateDigest { index: machine::applied(view)?.log_id.map_or(0, |id| id.index), hash: [0; 32] };
+    digest.hash.copy_from_slice(hash.finish().as_ref());
+    Ok(digest)
 }
