@@ -411,6 +411,8 @@ impl Store {
                 }
                 #[cfg(feature = "seeded-bugs")]
                 Consistency::Linearizable if crate::bugs::happens(crate::bugs::Bug::StaleRead) => {}
+                // Being ready, it has applied all that it had answered with before its start.
+                Consistency::Linearizable if self.is_ready() && self.0.read_indexer.is_alone(self.0.id) => {}
                 Consistency::Linearizable => {
                     self.expect_quorum().map_err(ReadError::Unavailable)?;
                     let index = self.0.read_indexer.confirm(&self.0.clock, limit).await?;

@@ -1,8 +1,10 @@
 //! Linearizable reads: one confirmation by the quorum for all that wait for one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
@@ -13,6 +15,7 @@ use crate::cluster::leader::LeaderLink;
 use crate::error::ReadError;
 use crate::metrics::Metrics;
 use crate::raft::Raft;
+use crate::status::MemberId;
 
 /// So many reads may wait for a confirmation; further ones wait for a place.
 const WAITING_READS: usize = 8192;
@@ -31,13 +34,33 @@ pub(crate) struct ReadIndexer {
     receiver: Arc<Mutex<Option<mpsc::Receiver<Waiting>>>>,
     metrics: Arc<Metrics>,
     elections: Arc<Elections>,
+    /// Set before this process first changes the membership, because openraft's metrics show a change only later.
+    may_have_peers: Arc<AtomicBool>,
     clock: Clock,
 }
 
 impl ReadIndexer {
     pub(crate) fn new(raft: Raft, metrics: Arc<Metrics>, elections: Arc<Elections>, clock: Clock) -> Self {
         let (waiting, receiver) = mpsc::channel(WAITING_READS);
-        Self { raft, waiting, receiver: Arc::new(Mutex::new(Some(receiver))), metrics, elections, clock }
+        let receiver = Arc::new(Mutex::new(Some(receiver)));
+        Self { raft, waiting, receiver, metrics, elections, may_have_peers: Arc::default(), clock }
+    }
+
+    /// Whether `own` is the only member, learners included. Then every answer that a client has had came from its applied
+    /// state, and no other member can have a newer one.
+    pub(crate) fn is_alone(&self, own: MemberId) -> bool {
+        if self.may_have_peers.load(Ordering::SeqCst) {
+            return false;
+        }
+
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.current_leader == Some(own) && metrics.membership_config.nodes().map(|(id, _)| *id).eq([own])
+    }
+
+    /// Ends [`ReadIndexer::is_alone`] until the next start.
+    pub(crate) fn expect_peers(&self) {
+        self.may_have_peers.store(true, Ordering::SeqCst);
     }
 
     /// Confirm with the quorum that this member leads; `None` if it does not.

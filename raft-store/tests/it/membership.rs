@@ -207,6 +207,28 @@ async fn one_member_grows_to_three_and_a_learner_waits_for_its_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_was_alone_reads_without_a_quorum_no_longer() {
+    let mut group = Group::of(&["a"]).await;
+    can_change(&group).await;
+    let a = group.stores["a"].clone();
+    a.commit(create("k", "x")).await.unwrap();
+    all_have(&group, "k").await;
+
+    a.add_member("b", &Group::address("b"), false).await.unwrap();
+    group.join("b").await;
+    votes(&group, "b").await;
+    group.network.isolate(&Group::address("a"));
+
+    let clock = quorate_env::Clock::real();
+    let read = clock.timeout(Duration::from_millis(300), a.get("k", Consistency::Linearizable)).await;
+    assert!(!matches!(read, Ok(Ok(_))), "answered without a quorum: {read:?}");
+
+    group.network.heal();
+    drop(a);
+    group.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_witness_keeps_what_only_it_has_and_lets_another_lead() {
     let mut group = Group::configured(&["a", "b", "c"], |config| config.witness = config.name == "c").await;
     // The witness can win the founding election too, and leads until it has handed over.

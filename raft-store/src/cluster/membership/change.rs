@@ -162,6 +162,7 @@ impl Changer {
                 Precondition::LastMembershipLogId { last_membership_log_id: view.configured_at },
             ];
             let change = change_members(configure, view);
+            self.read_indexer.expect_peers();
             index = self.group.raft.change_membership_if(change, false, conditions).await?.log_id.index;
         }
         if let Some(event) = &step.after {
