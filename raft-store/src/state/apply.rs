@@ -222,7 +222,7 @@ fn transact(
     events: &mut Vec<Arc<Event>>,
 ) -> Result<Outcome, DiskError> {
     for (index, compare) in transaction.compares.iter().enumerate() {
-        let current = state.current(compare.key())?;
+        let current = state.current_to_compare(compare.key())?;
         if !holds(compare, current.as_ref()) {
             let current = current.map(|record| record.into_key_value(compare.key().clone()));
             return Ok(Outcome::CompareFailed { index, current, revision: Revision(machine.scalars.revision) });

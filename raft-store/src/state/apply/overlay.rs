@@ -19,6 +19,10 @@ pub(crate) struct Overlay<'a> {
     pub(crate) history: History,
     /// For what is written.
     pub(crate) arena: Arena,
+    /// Head records of the base that compares have read. The operation after a compare reads the same key, and the writes
+    /// of a batch compare the same few namespaces.
+    compared: BTreeMap<Bytes, Option<Bytes>>,
+    compared_bytes: usize,
 }
 
 /// What becomes of values that are replaced.
@@ -33,6 +37,8 @@ pub(crate) enum History {
 
 /// Where space is short, replaced values of more than this are not kept.
 const FRUGAL_VALUE_BYTES: usize = 64 << 10;
+/// Once so much is remembered, further records are read from the base each time.
+const MAX_COMPARED_BYTES: usize = 1 << 20;
 
 impl<'a> Overlay<'a> {
     pub(crate) fn new(base: &'a dyn View) -> Self {
@@ -42,7 +48,15 @@ impl<'a> Overlay<'a> {
     /// The same where about so many bytes will be written.
     pub(crate) fn of_about(base: &'a dyn View, bytes: usize) -> Self {
         let arena = Arena::new(bytes);
-        Self { base, batch: Batch::default(), effects: Effects::default(), history: History::Kept, arena }
+        Self {
+            base,
+            batch: Batch::default(),
+            effects: Effects::default(),
+            history: History::Kept,
+            arena,
+            compared: BTreeMap::new(),
+            compared_bytes: 0,
+        }
     }
 
     /// To go back to.
@@ -79,6 +93,24 @@ impl<'a> Overlay<'a> {
         self.get(Family::Current, key)?.map(Current::decode).transpose()
     }
 
+    /// The same for a compare, after which the key is likely to be read again.
+    pub(crate) fn current_to_compare(&mut self, key: &Bytes) -> Result<Option<Current>, DiskError> {
+        if let Some(known) = self.known(Family::Current, key) {
+            return known.clone().map(Current::decode).transpose();
+        }
+
+        let record = self.base.get(Family::Current, key)?;
+        if self.compared_bytes < MAX_COMPARED_BYTES {
+            self.compared_bytes += key.len() + record.as_ref().map_or(0, Bytes::len);
+            self.compared.insert(key.clone(), record.clone());
+        }
+        record.map(Current::decode).transpose()
+    }
+
+    fn known(&self, family: Family, key: &[u8]) -> Option<&Option<Bytes>> {
+        self.batch.get(family, key).or_else(|| (family == Family::Current).then(|| self.compared.get(key))?)
+    }
+
     /// The superseded record of `key` that `modified` wrote, if history still has it.
     pub(crate) fn old(&self, key: &Bytes, modified: Revision) -> Result<Option<KeyValue>, DiskError> {
         let Some(record) = self.get(Family::Old, &old_key(key, modified))? else { return Ok(None) };
@@ -89,8 +121,8 @@ impl<'a> Overlay<'a> {
 /// Ranges that the batch removes are not seen: only what nobody reads here is removed so.
 impl View for Overlay<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        match self.batch.get(family, key) {
-            Some(written) => Ok(written.clone()),
+        match self.known(family, key) {
+            Some(known) => Ok(known.clone()),
             None => self.base.get(family, key),
         }
     }
