@@ -11,6 +11,8 @@ mod extent;
 pub mod json;
 mod normal;
 pub mod protobuf;
+#[doc(hidden)]
+pub mod scan;
 mod syntax;
 mod unicode;
 mod visit;
@@ -19,6 +21,7 @@ pub mod yaml;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use canonical::canonicalize_changed;
 pub use canonical::{canonicalize, canonicalize_map};
 pub use extent::Extent;
 pub use normal::base64_fault;

@@ -47,6 +47,8 @@ pub mod field;
 pub mod int_or_string;
 pub mod kubeconfig;
 pub mod level;
+#[doc(hidden)]
+pub mod lookup;
 pub mod name;
 pub mod object;
 pub mod ownership;

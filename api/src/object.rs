@@ -6,19 +6,24 @@
 
 mod check;
 mod list;
+mod managers;
 mod metadata;
 mod pointer;
 #[cfg(test)]
 mod tests;
 
 pub use list::{ListMeta, list_of};
-pub use metadata::{MANAGED_FIELDS, ManagedFields, Operation, OwnerReference, StringMap, managers_of};
+#[doc(hidden)]
+pub use managers::EncodedManagers;
+pub use managers::{MANAGED_FIELDS, managers_of};
+pub use metadata::{ManagedFields, Operation, OwnerReference, StringMap};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
 use crate::codec::{self, DecodeError};
+use crate::lookup::entry;
 use crate::name::{BadGroupVersion, Gvk, ObjectKey};
 use crate::schema::Type;
 
@@ -28,6 +33,8 @@ pub struct Object {
     map: Map<String, Value>,
     /// The type whose canonical form it has, for as long as nobody had the means to change it.
     canonical: Option<&'static Type>,
+    /// Only within the API server's writes; see `managers.rs`.
+    managers: Option<EncodedManagers>,
 }
 
 impl PartialEq for Object {
@@ -76,15 +83,25 @@ impl Object {
 
     pub fn from_map(map: Map<String, Value>) -> Result<Self, ObjectError> {
         check::shared_fields(&map)?;
-        Ok(Self { map, canonical: None })
+        Ok(Self { map, canonical: None, managers: None })
     }
 
     /// Brings it into its canonical form; see [`codec::canonicalize`].
     pub fn canonicalize(&mut self, schema: &'static Type) -> Result<(), DecodeError> {
+        self.canonicalize_changed(schema, &Map::new())
+    }
+
+    /// The same, but for the top-level fields that equal those of `stored`, which has that form.
+    #[doc(hidden)]
+    pub fn canonicalize_changed(
+        &mut self,
+        schema: &'static Type,
+        stored: &Map<String, Value>,
+    ) -> Result<(), DecodeError> {
         if self.canonical.is_some_and(|of| std::ptr::eq(of, schema)) {
             return Ok(());
         }
-        codec::canonicalize_map(schema, self.as_map_mut())?;
+        codec::canonicalize_changed(schema, self.as_map_mut(), stored)?;
         self.canonical = Some(schema);
         Ok(())
     }
@@ -100,15 +117,16 @@ impl Object {
     }
 
     pub fn into_value(self) -> Value {
-        Value::Object(self.map)
+        Value::Object(self.into_map())
     }
 
-    pub fn into_map(self) -> Map<String, Value> {
+    pub fn into_map(mut self) -> Map<String, Value> {
+        self.decode_managers();
         self.map
     }
 
     pub fn to_value(&self) -> Value {
-        Value::Object(self.map.clone())
+        self.clone().into_value()
     }
 }
 
@@ -130,11 +148,11 @@ impl From<Object> for Value {
 
 impl Object {
     pub fn api_version(&self) -> &str {
-        self.map.get("apiVersion").and_then(Value::as_str).unwrap_or_default()
+        entry(&self.map, "apiVersion").and_then(Value::as_str).unwrap_or_default()
     }
 
     pub fn kind(&self) -> &str {
-        self.map.get("kind").and_then(Value::as_str).unwrap_or_default()
+        entry(&self.map, "kind").and_then(Value::as_str).unwrap_or_default()
     }
 
     /// The kind the object says it is.
@@ -149,8 +167,17 @@ impl Object {
     }
 
     pub fn set_gvk(&mut self, gvk: &Gvk) {
+        let api_version = gvk.api_version();
+        if self.kind() == gvk.kind
+            && self.api_version() == api_version
+            && !gvk.kind.is_empty()
+            && !api_version.is_empty()
+        {
+            return;
+        }
+
         let map = self.as_map_mut();
-        map.insert("apiVersion".to_owned(), Value::from(gvk.api_version()));
+        map.insert("apiVersion".to_owned(), Value::from(api_version));
         map.insert("kind".to_owned(), Value::from(gvk.kind.as_str()));
     }
 

@@ -15,6 +15,7 @@ mod compare;
 mod conflict;
 mod custom;
 mod element;
+mod encoded;
 mod extract;
 mod filter;
 mod last_applied;
@@ -33,6 +34,8 @@ pub use apply::{Applied, ApplyError, apply, nothing};
 pub use check::Fault;
 pub use conflict::{Conflict, Conflicts};
 pub use element::{PathElement, Steps};
+#[doc(hidden)]
+pub use encoded::update_encoded;
 pub use extract::extract;
 pub use filter::Filter;
 pub use managers::{BadEntry, Given, MAX_UPDATE_MANAGERS, Managed, Manager, Owned};

@@ -4,6 +4,7 @@
 //! Start at [`for_gvk`], then [`Type`]. The table is read once, on first use, and lives as long as the process.
 
 mod constraints;
+mod index;
 mod read;
 pub mod sample;
 #[cfg(test)]
@@ -16,6 +17,8 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use crate::name::Gvk;
+pub(crate) use index::FieldMask;
+use index::Index;
 
 /// A built-in message type, by the name OpenAPI gives it: `io.k8s.api.core.v1.Pod`.
 pub struct Type {
@@ -24,6 +27,9 @@ pub struct Type {
     pub fields: Box<[Field]>,
     /// Every protobuf field, sorted by number.
     pub(crate) wire: Box<[WireField]>,
+    index: Index,
+    /// The fields that Go may print although they are unset.
+    pub(crate) printed_unset: FieldMask,
     /// Carries `apiVersion` and `kind` of its own.
     pub has_type_meta: bool,
     /// Server-side apply owns it whole.
@@ -228,7 +234,13 @@ impl fmt::Debug for Table {
 
 impl Type {
     pub fn field(&self, name: &str) -> Option<&Field> {
-        self.fields.binary_search_by(|field| field.name.cmp(name)).ok().map(|at| &self.fields[at])
+        self.find(name).map(|(_, field)| field)
+    }
+
+    /// The field, and its bit among those of this type.
+    #[inline]
+    pub(crate) fn find(&self, name: &str) -> Option<(FieldMask, &Field)> {
+        self.index.find(&self.fields, name)
     }
 
     /// The name without its package: `PodSpec`.
@@ -284,5 +296,13 @@ impl Field {
     /// The field's message type, for one message, a list or a map of them.
     pub fn message(&self) -> Option<&'static Type> {
         self.of.message()
+    }
+
+    /// Go's `omitempty` leaves out no struct.
+    fn may_print_unset(&self) -> bool {
+        let is_struct = self.shape == Shape::One && matches!(self.of, FieldType::Message(_) | FieldType::Quantity);
+        self.is_null_when_unset
+            || self.presence == Presence::Always
+            || (self.presence == Presence::OmitEmpty && is_struct)
     }
 }

@@ -8,6 +8,8 @@ mod fault;
 use std::fmt;
 
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -119,6 +121,9 @@ const DATE_TIME: usize = 19;
 
 /// Rounds down, also before 1970: a time may not move into the future by being written.
 fn whole(timestamp: Timestamp, unit: i128) -> Timestamp {
+    if timestamp.subsec_nanosecond() == 0 {
+        return timestamp;
+    }
     let nanos = timestamp.as_nanosecond();
     // Rounding down leaves jiff's range only within a second of its minimum (year -9999).
     Timestamp::from_nanosecond(nanos - nanos.rem_euclid(unit)).unwrap_or(timestamp)
@@ -156,11 +161,23 @@ fn rfc3339(text: &str) -> Option<(Timestamp, usize)> {
     if &bytes[17..19] == b"60" {
         return None;
     }
+    if digits == 0 && rest == b"Z" {
+        return utc_second(bytes).map(|timestamp| (timestamp, 0));
+    }
     let kept = digits.min(NANO_DIGITS);
     let dot = usize::from(digits > 0);
     let exact = format!("{}{}", &text[..DATE_TIME + dot + kept], &text[offset..]);
     // An offset may lead before the year 0, which has no text in UTC that could be read again.
     exact.parse().ok().filter(|timestamp| *timestamp >= YEAR_ZERO).map(|timestamp| (timestamp, digits))
+}
+
+/// The form that nearly all times have, of a text whose digits have been checked.
+fn utc_second(text: &[u8]) -> Option<Timestamp> {
+    let pair = |at: usize| ((text[at] - b'0') * 10 + (text[at + 1] - b'0')).cast_signed();
+    let year = i16::from(pair(0)) * 100 + i16::from(pair(2));
+    let civil = DateTime::new(year, pair(5), pair(8), pair(11), pair(14), pair(17), 0).ok()?;
+
+    Offset::UTC.to_timestamp(civil).ok()
 }
 
 #[cfg(test)]

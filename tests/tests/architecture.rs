@@ -13,7 +13,7 @@ const HEAD_WORDS: [&str; 5] = ["now", "Start at", "Flow", "nvariants", "Bounds"]
 /// Of the peers' and the runtime's protocols.
 const NAMED_BY_GENERATED_CODE: [&str; 2] = ["prost", "tonic_prost"];
 /// Crates that may depend on any other, and that none may depend on.
-const TOP: [&str; 3] = ["quorate-tests", "quorate-bench", "quorate-chaos"];
+const TOP: [&str; 4] = ["quorate-tests", "quorate-bench", "quorate-cost", "quorate-chaos"];
 /// The API server, from the bottom up. Each layer may depend on those before it.
 const LAYERS: [&str; 8] = [
     "quorate-apiserver-storage",

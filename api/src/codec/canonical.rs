@@ -23,40 +23,55 @@ pub fn canonicalize(schema: &'static Type, value: &mut Value) -> Result<(), Deco
 
 /// As [`canonicalize`], for what is known to be an object.
 pub fn canonicalize_map(schema: &'static Type, object: &mut Map<String, Value>) -> Result<(), DecodeError> {
-    message(schema, object, true, MAX_DEPTH)
+    canonicalize_changed(schema, object, &Map::new())
 }
 
-fn message(of: &'static Type, object: &mut Map<String, Value>, root: bool, depth: usize) -> Result<(), DecodeError> {
+/// The same, but for the top-level fields that equal those of `stored`, which has its normal form.
+pub(crate) fn canonicalize_changed(
+    schema: &'static Type,
+    object: &mut Map<String, Value>,
+    stored: &Map<String, Value>,
+) -> Result<(), DecodeError> {
+    message(schema, object, Some(stored), MAX_DEPTH)
+}
+
+/// Only the root has `stored`.
+fn message(
+    of: &'static Type,
+    object: &mut Map<String, Value>,
+    stored: Option<&Map<String, Value>>,
+    depth: usize,
+) -> Result<(), DecodeError> {
     let depth = depth.checked_sub(1).ok_or(DecodeError::TooDeep)?;
-    let type_meta = root || of.has_type_meta;
-    // Both are sorted by name, so one walk brings them together.
-    let mut fields = of.fields.iter().peekable();
-    let mut printed: Vec<(&Field, Value)> = Vec::new();
-    let mut print = |field| printed.extend(always_printed(field).map(|zero| (field, zero)));
+    let type_meta = stored.is_some() || of.has_type_meta;
+
+    let mut unset = of.printed_unset;
     let mut outcome = Ok(());
     object.retain(|name, value| {
-        while let Some(absent) = fields.next_if(|field| field.name < name.as_str()) {
-            print(absent);
-        }
-        let Some(field) = fields.next_if(|field| field.name == name) else {
+        let Some((bit, field)) = of.find(name) else {
             return !value.is_null() && type_meta && matches!(name.as_str(), "apiVersion" | "kind");
         };
         // Upstream stores protobuf, in which an empty list is no list.
         let is_empty_list = field.shape == Shape::List && value.as_array().is_some_and(Vec::is_empty);
         if value.is_null() || (is_empty_list && field.is_null_when_unset) {
-            print(field);
             return false;
         }
-        if outcome.is_ok() {
+
+        unset &= !bit;
+        if outcome.is_ok() && stored.is_none_or(|stored| stored.get(name) != Some(value)) {
             outcome = whole_field(of, field, value, depth);
         }
         field.is_null_when_unset || !is_absent(field, value)
     });
     outcome?;
-    fields.for_each(print);
-    for (field, mut zero) in printed {
+
+    while unset != 0 {
+        let field = &of.fields[unset.trailing_zeros() as usize];
+        unset &= unset - 1;
+
+        let Some(mut zero) = always_printed(field) else { continue };
         if let (Value::Object(inner), Some(of)) = (&mut zero, field.message()) {
-            message(of, inner, false, depth)?;
+            message(of, inner, None, depth)?;
         }
         object.insert(field.name.to_owned(), zero);
     }
@@ -81,17 +96,19 @@ fn element(of: &'static Type, field: &Field, value: &mut Value, depth: usize) ->
         *value = normal::zero(field.of);
     }
     match (field.of, &mut *value) {
-        (FieldType::Raw | FieldType::Object, _) | (FieldType::Time | FieldType::MicroTime, Value::Null) => Ok(()),
+        (FieldType::String, Value::String(_))
+        | (FieldType::Raw | FieldType::Object, _)
+        | (FieldType::Time | FieldType::MicroTime, Value::Null) => Ok(()),
         (
             FieldType::Message(inner)
             | FieldType::SchemaOrArray(inner)
             | FieldType::SchemaOrBool(inner)
             | FieldType::SchemaOrStrings(inner),
             Value::Object(object),
-        ) => message(inner.get(), object, false, depth),
+        ) => message(inner.get(), object, None, depth),
         (FieldType::SchemaOrArray(inner), Value::Array(schemas)) => {
             schemas.iter_mut().try_for_each(|schema| match schema {
-                Value::Object(object) => message(inner.get(), object, false, depth),
+                Value::Object(object) => message(inner.get(), object, None, depth),
                 other => Err(wrong(of, field, normal::go_kind(other), normal::go_message(inner.get()))),
             })
         }

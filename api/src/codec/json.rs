@@ -1,10 +1,10 @@
 //! JSON bodies.
 
 use serde::de::DeserializeSeed;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::visit::Session;
-use super::{DecodeError, Decoded, FieldValidation, syntax, unicode};
+use super::{DecodeError, Decoded, Extent, FieldValidation, syntax, unicode};
 use crate::schema::Type;
 
 /// Reads a body. With a schema, fields it does not have are dropped and reported; without one (custom resources)
@@ -44,10 +44,35 @@ fn malformed(bytes: &[u8], error: &serde_json::Error) -> DecodeError {
 
 /// As [`decode`], for a value that is already parsed: the result of a patch.
 pub fn check(value: Value, schema: Option<&'static Type>, validation: FieldValidation) -> Result<Decoded, DecodeError> {
+    check_changed(value, &Map::new(), schema, validation)
+}
+
+/// As [`check`], but top-level fields that equal those of `stored` stay as they are: they were checked when they were written.
+#[doc(hidden)]
+pub fn check_changed(
+    mut value: Value,
+    stored: &Map<String, Value>,
+    schema: Option<&'static Type>,
+    validation: FieldValidation,
+) -> Result<Decoded, DecodeError> {
     let session = Session::new(validation);
-    let value = session.root(schema).deserialize(value);
-    let value = value.map_err(|error| session.stopped().unwrap_or_else(|| DecodeError::Syntax(error.to_string())))?;
-    session.finish(value)
+    let mut unchanged = Vec::new();
+    if let Value::Object(fields) = &mut value {
+        for (name, before) in stored {
+            if before.is_object() && fields.get(name) == Some(before) {
+                session.skip(Extent::of(before).objects)?;
+                unchanged.extend(fields.remove_entry(name));
+            }
+        }
+    }
+
+    let checked = session.root(schema).deserialize(value);
+    let mut checked =
+        checked.map_err(|error| session.stopped().unwrap_or_else(|| DecodeError::Syntax(error.to_string())))?;
+    if let Value::Object(fields) = &mut checked {
+        fields.extend(unchanged);
+    }
+    session.finish(checked)
 }
 
 /// The bytes of a value: keys sorted bytewise, no white space.

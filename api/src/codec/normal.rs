@@ -8,6 +8,10 @@ use crate::quantity::Quantity;
 use crate::schema::{Field, FieldType, ListKind, Patch, Presence, Shape, Type};
 use crate::time::{MicroTime, Time};
 
+/// A valid time of the same length as these is in UTC, and so in its normal form.
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+const ZERO_MICRO_TIME: &str = "0001-01-01T00:00:00.000000Z";
+
 /// Why a scalar was not taken.
 pub(super) enum Refusal {
     /// Of another JSON type than its field; names what was found, as Go does.
@@ -34,11 +38,13 @@ pub(super) fn scalar(of: FieldType, value: Value) -> Result<Value, Refusal> {
             Err(error) => Err(Refusal::Bad(error.to_string())),
         },
         (FieldType::Time, Value::String(text)) => match Time::parse(text) {
-            Ok(time) => Ok(unless_zero(time.to_string())),
+            Ok(_) if text.len() == ZERO_TIME.len() => Ok(unless_zero(value)),
+            Ok(time) => Ok(unless_zero(time.to_string().into())),
             Err(error) => Err(Refusal::Bad(error.to_string())),
         },
         (FieldType::MicroTime, Value::String(text)) => match MicroTime::parse(text) {
-            Ok(time) => Ok(unless_zero(time.to_string())),
+            Ok(_) if text.len() == ZERO_MICRO_TIME.len() => Ok(unless_zero(value)),
+            Ok(time) => Ok(unless_zero(time.to_string().into())),
             Err(error) => Err(Refusal::Bad(error.to_string())),
         },
         (FieldType::Duration, Value::String(_)) => Ok(value),
@@ -47,12 +53,8 @@ pub(super) fn scalar(of: FieldType, value: Value) -> Result<Value, Refusal> {
 }
 
 /// Go's zero time is an unset one: it prints `null`, and protobuf cannot tell the two apart.
-fn unless_zero(time: String) -> Value {
-    if matches!(time.as_str(), "0001-01-01T00:00:00Z" | "0001-01-01T00:00:00.000000Z") {
-        Value::Null
-    } else {
-        time.into()
-    }
+fn unless_zero(time: Value) -> Value {
+    if matches!(time.as_str(), Some(ZERO_TIME | ZERO_MICRO_TIME)) { Value::Null } else { time }
 }
 
 fn integer(number: &Number, min: i64, max: i64) -> Result<Value, Refusal> {

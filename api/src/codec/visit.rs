@@ -11,7 +11,7 @@ use serde_json::{Map, Number, Value};
 use super::extent::ObjectCount;
 use super::{DecodeError, Decoded, FieldValidation, MAX_DEPTH, MAX_FINDING_BYTES, MAX_STRICT_FINDINGS, normal};
 use crate::quote::clip;
-use crate::schema::{Field, FieldType, Shape, Type};
+use crate::schema::{Field, FieldMask, FieldType, Shape, Type};
 
 /// What one body's reading gathers beside the value.
 pub(super) struct Session {
@@ -79,6 +79,11 @@ impl Session {
 
     pub(super) fn root(&self, schema: Option<&'static Type>) -> Place<'_> {
         Place { session: self, path: Path::Root, expect: schema.map_or(Expect::Anything, Expect::Message), owner: None }
+    }
+
+    /// Counts objects that the walk will not see against the limit.
+    pub(super) fn skip(&self, objects: usize) -> Result<(), DecodeError> {
+        self.objects.add(objects)
     }
 
     /// Why the walk stopped itself; `None` if it was the source that could not go on.
@@ -224,28 +229,43 @@ impl Place<'_> {
 
     fn message<'de, A: MapAccess<'de>>(&self, of: &'static Type, mut map: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
+        let mut seen: FieldMask = 0;
+        let mut has_null = false;
+
         while let Some(name) = map.next_key::<String>()? {
-            let Some(field) = self.field(of, &name) else {
+            let Some((bit, field)) = self.field(of, &name) else {
                 self.session.report("unknown", self.path, &name);
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            if object.contains_key(&name) {
+            let is_repeated = if bit == 0 { object.contains_key(&name) } else { seen & bit != 0 };
+            seen |= bit;
+            if is_repeated {
                 self.session.report("duplicate", self.path, &name);
             }
+
             let path = Path::Field(&self.path, field.name);
             let place = Place { session: self.session, path, expect: Expect::Field(field), owner: Some(of) };
             let value = map.next_value_seed(place)?;
-            insert_field(&mut object, name, field, value);
+            has_null |= value.is_null();
+            if is_repeated {
+                insert_field(&mut object, name, field, value);
+            } else {
+                object.insert(name, value);
+            }
         }
+
         self.session.count(true)?;
-        object.retain(|_, value| !value.is_null());
+        if has_null {
+            object.retain(|_, value| !value.is_null());
+        }
         Ok(Value::Object(object))
     }
 
-    fn field(&self, of: &'static Type, name: &str) -> Option<&'static Field> {
-        let type_meta = of.has_type_meta || matches!(self.path, Path::Root);
-        of.field(name).or_else(|| if type_meta { normal::type_meta(name) } else { None })
+    /// The two type fields have no bit.
+    fn field(&self, of: &'static Type, name: &str) -> Option<(FieldMask, &'static Field)> {
+        let type_meta = || of.has_type_meta || matches!(self.path, Path::Root);
+        of.find(name).or_else(|| normal::type_meta(name).filter(|_| type_meta()).map(|field| (0, field)))
     }
 
     fn map<'de, A: MapAccess<'de>>(&self, values: Expect, mut map: A) -> Result<Value, A::Error> {

@@ -5,6 +5,7 @@ use std::fmt;
 use serde_json::{Map, Value};
 
 use super::{ObjectError, json_type};
+use crate::lookup::entry;
 use crate::time::Time;
 
 #[derive(Clone, Copy)]
@@ -87,7 +88,7 @@ pub(super) fn shared_fields(map: &Map<String, Value>) -> Result<(), ObjectError>
 
 fn fields(map: &Map<String, Value>, shapes: &[(&str, Shape)], at: Path<'_>) -> Result<(), ObjectError> {
     for (name, shape) in shapes {
-        match map.get(*name) {
+        match entry(map, name) {
             None | Some(Value::Null) => {}
             Some(value) => check(value, *shape, Path::Field(&at, name))?,
         }

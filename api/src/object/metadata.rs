@@ -3,16 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::Object;
+use super::{Object, managers_of};
+use crate::lookup::{entry, entry_mut};
 use crate::time::Time;
-
-/// The member of `metadata` that records who owns which field.
-pub const MANAGED_FIELDS: &str = "managedFields";
-
-/// `metadata.managedFields`, undecoded.
-pub fn managers_of(object: &Object) -> Option<&Value> {
-    object.metadata()?.get(MANAGED_FIELDS)
-}
 
 /// One owner in `metadata.ownerReferences`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +89,7 @@ impl<'a> StringMap<'a> {
 
 impl Object {
     pub fn metadata(&self) -> Option<&Map<String, Value>> {
-        self.map.get("metadata").and_then(Value::as_object)
+        entry(&self.map, "metadata").and_then(Value::as_object)
     }
 
     /// Empty when there is none.
@@ -176,11 +169,11 @@ impl Object {
     }
 
     pub fn managed_fields(&self) -> Vec<ManagedFields> {
-        self.metadata_list("managedFields").iter().filter_map(lenient).collect()
+        managers_of(self).and_then(Value::as_array).into_iter().flatten().filter_map(lenient).collect()
     }
 
     fn metadata_field(&self, name: &str) -> Option<&Value> {
-        self.metadata()?.get(name)
+        entry(self.metadata()?, name)
     }
 
     fn metadata_str(&self, name: &str) -> Option<&str> {
@@ -304,19 +297,14 @@ impl Object {
     }
 
     pub fn set_managed_fields(&mut self, entries: &[ManagedFields]) {
+        self.managers = None;
         self.set_metadata("managedFields", to_list(entries));
-    }
-
-    /// Sets who manages it, as [`crate::ownership::Managed::write`] has it: that is canonical, and so the object stays.
-    pub fn put_managers(&mut self, managers: Value) {
-        let canonical = self.canonical;
-        self.metadata_mut().insert("managedFields".to_owned(), managers);
-        self.canonical = canonical;
     }
 
     /// Sets a metadata field, or takes it away.
     fn set_metadata(&mut self, name: &str, value: Option<Value>) {
         match value {
+            Some(value) if self.metadata_field(name) == Some(&value) => {}
             Some(value) => {
                 self.metadata_mut().insert(name.to_owned(), value);
             }
@@ -340,15 +328,12 @@ impl Object {
 
 /// The object under a key, made where there is none.
 fn object_at<'a>(map: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<String, Value> {
-    let place = map.entry(key).or_insert(Value::Null);
-    if !place.is_object() {
-        *place = Value::Object(Map::new());
+    if !entry(map, key).is_some_and(Value::is_object) {
+        map.insert(key.to_owned(), Value::Object(Map::new()));
     }
-    match place {
-        Value::Object(map) => map,
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
-            unreachable!("it was made an object above")
-        }
+    match entry_mut(map, key) {
+        Some(Value::Object(map)) => map,
+        _ => unreachable!("it was made an object above"),
     }
 }
 

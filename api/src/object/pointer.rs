@@ -5,22 +5,23 @@ use std::borrow::Cow;
 use serde_json::{Map, Value};
 
 use super::{Object, ObjectError, json_type};
+use crate::lookup::{entry, member};
 
 impl Object {
     /// The value at the pointer; `null` counts as absent.
     pub fn get(&self, pointer: &str) -> Option<&Value> {
-        let mut steps = pointer.strip_prefix('/')?.split('/').map(unescape);
-        let first = self.map.get(&*steps.next()?)?;
+        let mut steps = Steps::of(pointer)?;
+        let first = entry(&self.map, &steps.next()?)?;
         // `Value::pointer` allocates twice for each step, and a write looks up hundreds of places.
         let found = steps.try_fold(first, |place, step| match place.as_array() {
             Some(items) => items.get(step.parse::<usize>().ok()?),
-            None => place.get(&*step),
+            None => member(place, &step),
         });
         found.filter(|value| !value.is_null())
     }
 
     pub fn get_mut(&mut self, pointer: &str) -> Option<&mut Value> {
-        let mut steps = pointer.strip_prefix('/')?.split('/').map(unescape);
+        let mut steps = Steps::of(pointer)?;
         let first = self.as_map_mut().get_mut(&*steps.next()?)?;
         steps.try_fold(first, |place, step| match place {
             Value::Array(items) => items.get_mut(step.parse::<usize>().ok()?),
@@ -133,9 +134,31 @@ fn enter<'a>(place: &'a mut Value, step: &str) -> Option<&'a mut Value> {
 
 /// `None` for a pointer that does not begin with `/`; the whole object is no place of its own.
 fn steps(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
-    Some(pointer.strip_prefix('/')?.split('/').map(unescape).collect())
+    Some(Steps::of(pointer)?.collect())
 }
 
-fn unescape(step: &str) -> Cow<'_, str> {
-    if step.contains('~') { step.replace("~1", "/").replace("~0", "~").into() } else { step.into() }
+/// Steps are short, so one loop over their bytes is cheaper than `split` and `contains`.
+struct Steps<'a>(Option<&'a str>);
+
+impl<'a> Steps<'a> {
+    fn of(pointer: &'a str) -> Option<Self> {
+        Some(Self(Some(pointer.strip_prefix('/')?)))
+    }
+}
+
+impl<'a> Iterator for Steps<'a> {
+    type Item = Cow<'a, str>;
+
+    fn next(&mut self) -> Option<Cow<'a, str>> {
+        let rest = self.0?;
+        let mut is_escaped = false;
+        let end = rest.bytes().position(|byte| {
+            is_escaped |= byte == b'~';
+            byte == b'/'
+        });
+
+        let step = &rest[..end.unwrap_or(rest.len())];
+        self.0 = end.map(|end| &rest[end + 1..]);
+        Some(if is_escaped { step.replace("~1", "/").replace("~0", "~").into() } else { step.into() })
+    }
 }

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::element::same;
 use super::shape::{Items, element_of};
 use super::{FieldSet, Filter, Path, PathElement, Shape};
+use crate::lookup::entry;
 
 /// Where an object keeps its managers.
 static MANAGERS: LazyLock<Path> =
@@ -51,6 +52,11 @@ impl Difference {
         self.removed.is_empty() && self.modified.is_empty() && self.added.is_empty()
     }
 
+    /// False only if none of the paths is among the encoded `fields`.
+    pub(super) fn may_concern(&self, fields: &str) -> bool {
+        [&self.removed, &self.modified, &self.added].iter().any(|set| set.may_intersect(fields))
+    }
+
     /// What the new value has that the old one had not, or had otherwise.
     pub(super) fn written(&self) -> FieldSet {
         self.modified.union(&self.added)
@@ -64,13 +70,27 @@ impl Difference {
     }
 
     fn put(&mut self, element: PathElement, fate: Fate, below: Self) {
-        self.removed.add(element.clone(), fate == Fate::Removed, below.removed);
-        self.modified.add(element.clone(), fate == Fate::Modified, below.modified);
+        if fate == Fate::Removed || !below.removed.is_empty() {
+            self.removed.add(element.clone(), fate == Fate::Removed, below.removed);
+        }
+        if fate == Fate::Modified || !below.modified.is_empty() {
+            self.modified.add(element.clone(), fate == Fate::Modified, below.modified);
+        }
         self.added.add(element, fate == Fate::Added, below.added);
     }
 }
 
 fn walk(old: Option<&Value>, new: Option<&Value>, shape: Shape<'_>) -> (Fate, Difference) {
+    match (old, new) {
+        (None, Some(new)) => {
+            return (Fate::Added, Difference { added: all_below(new, shape), ..Difference::default() });
+        }
+        (Some(old), None) => {
+            return (Fate::Removed, Difference { removed: all_below(old, shape), ..Difference::default() });
+        }
+        _ => {}
+    }
+
     let parts = match shape {
         Shape::Leaf(_) => return (leaf(old, new), Difference::default()),
         Shape::List(list) => lists(old, new, list),
@@ -85,12 +105,40 @@ fn walk(old: Option<&Value>, new: Option<&Value>, shape: Shape<'_>) -> (Fate, Di
             maps(entries(old), entries(new), shape)
         }
     };
-    match (parts, old, new) {
+    match parts {
         // Nothing in either: then what is there counts, be it empty or null.
-        (None, ..) => (leaf(old, new), Difference::default()),
-        (Some(parts), None, _) => (Fate::Added, parts),
-        (Some(parts), _, None) => (Fate::Removed, parts),
-        (Some(parts), Some(_), Some(_)) => (Fate::Kept, parts),
+        None => (leaf(old, new), Difference::default()),
+        Some(parts) => (Fate::Kept, parts),
+    }
+}
+
+/// Every path below a value that comes or goes as a whole.
+fn all_below(value: &Value, shape: Shape<'_>) -> FieldSet {
+    match (shape, value) {
+        (Shape::List(list), Value::Array(items)) => {
+            let mut items: Vec<(PathElement, Option<&Value>)> =
+                items.iter().filter_map(|item| Some((element_of(list, item).ok()?, Some(item)))).collect();
+            items.sort_by(|one, other| one.0.cmp(&other.0));
+            // Elements that cannot be told apart are one path, with nothing below it.
+            items.dedup_by(|later, first| {
+                let is_repeated = later.0 == first.0;
+                if is_repeated {
+                    first.1 = None;
+                }
+                is_repeated
+            });
+
+            let below = |item: Option<&Value>| item.map(|item| all_below(item, list.shape())).unwrap_or_default();
+            FieldSet::of_sorted_members(items.into_iter().map(|(element, item)| (element, below(item))))
+        }
+        (Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) | Shape::Deduced, Value::Object(fields)) => {
+            let below = |name: &str, field: &Value| match field {
+                Value::Object(_) | Value::Array(_) => all_below(field, shape.child(name).unwrap_or(Shape::Deduced)),
+                _ => FieldSet::default(),
+            };
+            FieldSet::of_sorted_members(fields.iter().map(|(name, field)| (shape.step(name), below(name, field))))
+        }
+        _ => FieldSet::default(),
     }
 }
 
@@ -123,11 +171,11 @@ fn maps(old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, shap
         found.put(shape.step(name), fate, below);
     };
     for (name, value) in old.into_iter().flatten() {
-        visit(&mut found, name, Some(value), new.and_then(|new| new.get(name)));
+        visit(&mut found, name, Some(value), new.and_then(|new| entry(new, name)));
     }
     let mut come = Difference::default();
     for (name, value) in new.into_iter().flatten() {
-        if old.is_none_or(|old| !old.contains_key(name)) {
+        if old.is_none_or(|old| entry(old, name).is_none()) {
             visit(&mut come, name, None, Some(value));
         }
     }
@@ -155,44 +203,42 @@ fn lists(old: Option<&Value>, new: Option<&Value>, list: Items<'_>) -> Option<Di
         return None;
     }
     let mut found = Difference::default();
-    let (old, new) = (grouped(old, list), grouped(new, list));
-    for (element, items) in &old {
-        let counterpart = new.get(element).map_or(&[][..], Vec::as_slice);
-        elements(&mut found, element, items, counterpart, list);
+    let mut new = grouped(new, list);
+    for (element, items) in grouped(old, list) {
+        let counterpart = new.remove(&element).unwrap_or_default();
+        elements(&mut found, element, &items, &counterpart, list);
     }
     let mut come = Difference::default();
-    for (element, items) in new.iter().filter(|(element, _)| !old.contains_key(*element)) {
-        elements(&mut come, element, &[], items, list);
+    for (element, items) in new {
+        elements(&mut come, element, &[], &items, list);
     }
     found.absorb(come);
     Some(found)
 }
 
-fn elements(found: &mut Difference, element: &PathElement, old: &[&Value], new: &[&Value], list: Items<'_>) {
+fn elements(found: &mut Difference, element: PathElement, old: &[&Value], new: &[&Value], list: Items<'_>) {
     let shape = list.shape();
-    let mut put = |fate, below| found.put(element.clone(), fate, below);
-    match (old, new) {
-        ([] | [_], [] | [_]) => {
-            let (fate, below) = walk(old.first().copied(), new.first().copied(), shape);
-            put(fate, below);
-        }
+    let (fate, below) = match (old, new) {
+        ([] | [_], [] | [_]) => walk(old.first().copied(), new.first().copied(), shape),
         ([_, _, ..], [_, _, ..]) => {
             let equal = old.len() == new.len() && old.iter().zip(new).all(|(old, new)| same(old, new));
-            put(if equal { Fate::Kept } else { Fate::Modified }, Difference::default());
+            (if equal { Fate::Kept } else { Fate::Modified }, Difference::default())
         }
         ([_, _, ..], _) => {
             if let Some(new) = new.first() {
                 let (fate, below) = walk(None, Some(new), shape);
-                put(fate, below);
+                found.put(element.clone(), fate, below);
             }
-            put(Fate::Removed, Difference::default());
+            (Fate::Removed, Difference::default())
         }
         (_, _) => {
             if let Some(old) = old.first() {
                 let (fate, below) = walk(Some(old), None, shape);
-                put(fate, below);
+                found.put(element.clone(), fate, below);
             }
-            put(Fate::Added, Difference::default());
+            (Fate::Added, Difference::default())
         }
-    }
+    };
+
+    found.put(element, fate, below);
 }

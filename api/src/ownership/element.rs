@@ -7,7 +7,11 @@ use std::fmt::{self, Write};
 use serde_json::{Map, Value};
 
 use super::BadFields;
+use super::set::json::push_text;
 use crate::quote::Quoted;
+
+/// Room for most keys of list elements.
+const KEY_BYTES: usize = 48;
 
 /// A step from a value to a part of it.
 #[derive(Clone, Debug)]
@@ -35,11 +39,16 @@ impl PathElement {
         match self {
             Self::Field(name) => ["f:", name].concat(),
             Self::Key(fields) => {
-                let mut out = String::from("k:{");
+                let mut out = String::with_capacity(KEY_BYTES);
+                out.push_str("k:{");
                 for (at, (name, value)) in fields.iter().enumerate() {
-                    let comma = if at == 0 { "" } else { "," };
-                    // Writing to a String cannot fail.
-                    let _infallible = write!(out, "{comma}{}:{value}", Value::from(name.as_str()));
+                    out.push_str(if at == 0 { "" } else { "," });
+                    push_text(&mut out, "", name);
+                    out.push(':');
+                    match value {
+                        Value::String(text) => push_text(&mut out, "", text),
+                        other => out.push_str(&other.to_string()),
+                    }
                 }
                 out.push('}');
                 out

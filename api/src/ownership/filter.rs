@@ -11,10 +11,10 @@ pub enum Filter<'a> {
 }
 
 impl Filter<'_> {
-    pub(super) fn of(self, set: FieldSet) -> FieldSet {
-        match self {
-            Self::All => set,
-            Self::AllBut(reset) => set.without(reset),
+    pub(super) fn of(self, mut set: FieldSet) -> FieldSet {
+        if let Self::AllBut(reset) = self {
+            set.prune(reset);
         }
+        set
     }
 }

@@ -13,7 +13,7 @@ use crate::quote::quote;
 use crate::time::Time;
 
 /// The only form of field sets there is.
-const FIELDS_TYPE: &str = "FieldsV1";
+pub(super) const FIELDS_TYPE: &str = "FieldsV1";
 /// More managers by update than this, and the oldest become one.
 pub const MAX_UPDATE_MANAGERS: usize = 10;
 /// The name of the manager that the oldest become.
@@ -245,7 +245,7 @@ fn write_entry(manager: &Manager, owned: &Owned) -> Value {
     Value::Object(entry)
 }
 
-fn operation_name(operation: Operation) -> &'static str {
+pub(super) fn operation_name(operation: Operation) -> &'static str {
     match operation {
         Operation::Apply => "Apply",
         Operation::Update => "Update",

@@ -1,5 +1,7 @@
 //! Sets of paths, and their JSON: `FieldsV1`.
 
+pub(super) mod json;
+
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
@@ -54,6 +56,11 @@ impl FieldSet {
         let mut set = Self::default();
         set.insert(path);
         set
+    }
+
+    /// Of distinct elements in their order, each with what is below it.
+    pub(super) fn of_sorted_members(members: impl Iterator<Item = (PathElement, Self)>) -> Self {
+        Self { nodes: members.map(|(element, below)| Node { element, member: true, below }).collect() }
     }
 
     /// Of nodes in any order, of which several may have the same element. Putting many one by one into their places would
@@ -119,12 +126,7 @@ impl FieldSet {
     }
 
     fn node(&mut self, element: PathElement) -> &mut Node {
-        // Walks over sorted fields add at the end.
-        let at = match self.nodes.last() {
-            Some(last) if last.element < element => Err(self.nodes.len()),
-            _ => self.nodes.binary_search_by(|node| node.element.cmp(&element)),
-        };
-        let at = at.unwrap_or_else(|at| {
+        let at = self.nodes.binary_search_by(|node| node.element.cmp(&element)).unwrap_or_else(|at| {
             self.nodes.insert(at, Node { element, member: false, below: Self::default() });
             at
         });
@@ -134,6 +136,11 @@ impl FieldSet {
     /// Adds the element itself (if `member`) and what is below it; nothing if that is nothing.
     pub(super) fn add(&mut self, element: PathElement, member: bool, below: Self) {
         if !member && below.is_empty() {
+            return;
+        }
+        // Walks over sorted fields add at the end.
+        if self.nodes.last().is_none_or(|last| last.element < element) {
+            self.nodes.push(Node { element, member, below });
             return;
         }
         let node = self.node(element);
@@ -215,6 +222,18 @@ impl FieldSet {
         }
     }
 
+    /// As [`FieldSet::without`], in place.
+    pub(super) fn prune(&mut self, other: &Self) {
+        self.nodes.retain_mut(|node| match other.find(&node.element) {
+            None => true,
+            Some(pruned) if pruned.member => false,
+            Some(pruned) => {
+                node.below.prune(&pruned.below);
+                node.member || !node.below.is_empty()
+            }
+        });
+    }
+
     /// Costs what the smaller one holds: one change is compared with each of any number of managers.
     pub fn intersection(&self, other: &Self) -> Self {
         let (few, many) = if self.nodes.len() <= other.nodes.len() { (self, other) } else { (other, self) };
@@ -238,18 +257,9 @@ impl FieldSet {
 
     /// Without the paths of `other` and all that is below them.
     pub fn without(&self, other: &Self) -> Self {
-        self.combine(other, |one, other| {
-            let one = one?;
-            match other {
-                None => Some(one.clone()),
-                Some(other) if other.member => None,
-                Some(other) => Some(Node {
-                    element: one.element.clone(),
-                    member: one.member,
-                    below: one.below.without(&other.below),
-                }),
-            }
-        })
+        let mut rest = self.clone();
+        rest.prune(other);
+        rest
     }
 
     /// All paths; those of one level come before what is below them.

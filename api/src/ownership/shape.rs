@@ -187,7 +187,7 @@ fn by_keys(
     let mut found: Vec<(String, Value)> = keys
         .iter()
         .filter_map(|key| {
-            let value = map.get(key.as_ref()).cloned().or_else(|| default(key.as_ref()))?;
+            let value = crate::lookup::entry(map, key.as_ref()).cloned().or_else(|| default(key.as_ref()))?;
             Some((key.as_ref().to_owned(), value))
         })
         .collect();

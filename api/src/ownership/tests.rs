@@ -1,6 +1,7 @@
 //! Golden cases and properties. The dialogue of several managers about one object is told by [`Story`].
 
 mod apply;
+mod encoded;
 mod properties;
 mod sets;
 mod update;

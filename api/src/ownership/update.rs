@@ -36,12 +36,23 @@ pub fn update(
     write: &Write<'_>,
     versions: &dyn Versions,
 ) -> Option<Managed> {
+    update_by(live, new, |_| managed(), write, versions)
+}
+
+/// `managed` may leave out the managers that the difference does not concern.
+pub(super) fn update_by(
+    live: &Map<String, Value>,
+    new: &Map<String, Value>,
+    managed: impl FnOnce(&Difference) -> Managed,
+    write: &Write<'_>,
+    versions: &dyn Versions,
+) -> Option<Managed> {
     let shape = versions.shape(write.api_version)?;
     let own = Difference::between(live, new, shape).through(write.door);
     if own.is_empty() {
         return None;
     }
-    let mut managed = managed();
+    let mut managed = managed(&own);
     let mut written = if managed.is_empty() {
         Settled::of(own).written
     } else {

@@ -7,8 +7,9 @@ pub fn apply(current: &Value, patch: &Value) -> Value {
     merged(current.clone(), patch)
 }
 
-/// Takes the value, or each level would copy all that is below it.
-fn merged(current: Value, patch: &Value) -> Value {
+/// As [`apply`], without a copy of `current`.
+#[doc(hidden)]
+pub fn merged(current: Value, patch: &Value) -> Value {
     let Value::Object(changes) = patch else { return patch.clone() };
     let mut fields = match current {
         Value::Object(fields) => fields,

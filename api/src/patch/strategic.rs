@@ -24,10 +24,15 @@ const ELEMENT_ORDER: &str = "$setElementOrder";
 /// The current value with the patch merged in. Fields the schema does not have merge as in a plain merge patch; the
 /// check of the result reports them.
 pub fn apply(current: &Value, patch: &Value, schema: &'static Type) -> Result<Value, PatchError> {
-    let (Value::Object(current), Value::Object(patch)) = (current, patch) else {
+    merged(current.clone(), patch, schema)
+}
+
+/// As [`apply`], without a copy of `current`.
+#[doc(hidden)]
+pub fn merged(current: Value, patch: &Value, schema: &'static Type) -> Result<Value, PatchError> {
+    let (Value::Object(mut merged), Value::Object(patch)) = (current, patch) else {
         return Err(PatchError::Malformed("a strategic merge patch must be an object".into()));
     };
-    let mut merged = current.clone();
     merge_object(&mut merged, patch, Of::Message(schema), &mut Effort::default())?;
     Ok(Value::Object(merged))
 }
@@ -128,7 +133,7 @@ fn merge_field(
             current.insert(name.to_owned(), Value::Object(merged));
         }
         Value::Array(change) => {
-            let order = patch.get(&format!("{ELEMENT_ORDER}/{name}"));
+            let order = patch.get(&[ELEMENT_ORDER, "/", name].concat());
             let merges = field.is_some_and(|field| field.shape == Shape::List && field.patch.merge);
             if let Some(field) = field.filter(|_| merges) {
                 if let Some(Value::Array(before)) = current.get_mut(name) {

@@ -108,6 +108,9 @@ impl PartialOrd for Amount {
 impl Ord for Amount {
     fn cmp(&self, other: &Self) -> Ordering {
         let sign = self.mantissa.signum();
+        if self.exponent == other.exponent {
+            return self.mantissa.cmp(&other.mantissa);
+        }
         let by_sign = sign.cmp(&other.mantissa.signum());
         if by_sign != Ordering::Equal || sign == 0 {
             return by_sign;

@@ -10,6 +10,9 @@ const FINEST_EXPONENT: i64 = -9;
 /// Upstream's fast path keeps texts of numbers up to these many digits.
 const DECIMAL_KEPT_DIGITS: usize = 18;
 const BINARY_KEPT_DIGITS: usize = 15;
+/// A number of so many digits times this power of two fits an `i64`.
+const PLAIN_DIGITS: usize = 9;
+const PLAIN_POWER: u32 = 30;
 
 /// What a text consists of.
 struct Parts<'a> {
@@ -26,6 +29,29 @@ enum Scale {
 }
 
 pub(super) fn quantity(text: &str) -> Result<Quantity, QuantityError> {
+    plain(text).map_or_else(|| general(text), Ok)
+}
+
+/// A small whole number with a suffix, as nearly all quantities are. A write reads each of them many times.
+pub(super) fn plain(text: &str) -> Option<Quantity> {
+    let (whole, letters) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    if whole.len() > PLAIN_DIGITS || whole.starts_with('0') {
+        return None;
+    }
+
+    let number = i128::from(whole.parse::<u32>().ok()?);
+    let (scale, format) = suffix(letters)?;
+    let amount = match (&scale, format) {
+        (Scale::Ten(exponent), Format::DecimalSi) => Amount::new(number, i32::try_from(*exponent).ok()?),
+        (Scale::Two(power @ ..=PLAIN_POWER), _) => Amount::new(number << power, 0),
+        _ => return None,
+    };
+
+    let parts = Parts { negative: false, whole, fraction: "", suffix: letters };
+    Some(Quantity { amount, format, text: is_kept(&parts, &scale).then(|| text.into()) })
+}
+
+pub(super) fn general(text: &str) -> Result<Quantity, QuantityError> {
     if text.is_empty() {
         return Err(QuantityError::Format);
     }

@@ -218,6 +218,13 @@ proptest! {
     }
 
     #[test]
+    fn plain_quantities_are_read_as_any_other(text in "[0-9]{1,7}0{0,3}([numkMGTPE]|[KMGT]i|e3|)") {
+        if let Some(plain) = parse::plain(&text) {
+            prop_assert_eq!(format!("{plain:?}"), format!("{:?}", parse::general(&text).unwrap()));
+        }
+    }
+
+    #[test]
     fn no_text_makes_the_reader_panic(text in "[-+.0-9eEinumkKMGTP ]{0,45}") {
         if let Ok(quantity) = Quantity::parse(&text) {
             prop_assert_eq!(read(&quantity.to_string()), quantity);

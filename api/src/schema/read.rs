@@ -198,8 +198,11 @@ fn flatten(one: &Declared, all: &[Declared]) -> Type {
         })
         .collect();
     wire.sort_unstable_by_key(|wire| wire.number);
+    let printed = fields.iter().enumerate().filter(|(_, field)| field.may_print_unset());
     Type {
         name: one.name,
+        index: super::Index::of(&fields),
+        printed_unset: printed.fold(0, |mask, (position, _)| mask | 1 << position),
         fields: fields.into_boxed_slice(),
         wire: wire.into_boxed_slice(),
         has_type_meta: one.flags.contains('m'),

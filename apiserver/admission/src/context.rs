@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::Extensions;
 use parking_lot::Mutex;
+use quorate_api::object::Object;
 use quorate_api::query::Query;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
@@ -74,7 +75,7 @@ pub struct Progress {
     pub waited: Mutex<Option<Duration>>,
     pub namespace: OnceLock<Stored>,
     /// The first service account that was read for a pod; both phases want it.
-    pub(super) account: OnceLock<Stored>,
+    pub(super) account: OnceLock<Arc<Object>>,
     /// Those of EventRateLimit.
     pub(super) limits_reached: OnceLock<Vec<String>>,
 }

@@ -92,6 +92,7 @@ use pod_security::PodSecurityMetrics;
 use policy::Policies;
 use reinvocation::Reinvocation;
 pub use request::{AdmissionRequest, Operation};
+use service_account::LastAccount;
 pub use service_account::TOKEN_SECONDS;
 use timing::{Phase, Stopwatch, Timings};
 pub use webhook::DEFAULT_BUDGET;
@@ -150,6 +151,7 @@ pub struct Admission {
     outbound: Outbound,
     settings: Settings,
     priority_classes: CachedList,
+    last_account: LastAccount,
     policies: Policies,
     limit_ranges: ByNamespace,
     pub quotas: quota::Quotas,
@@ -180,6 +182,7 @@ impl Admission {
             env: kit.env.clone(),
             outbound: kit.outbound.clone(),
             priority_classes: priority::classes(),
+            last_account: LastAccount::default(),
             policies: Policies::new(metrics)?,
             limit_ranges: ByNamespace::new(Home::new("", "limitranges")),
             quotas: quota::Quotas::new(),

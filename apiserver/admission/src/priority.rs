@@ -143,7 +143,9 @@ fn defaults(all: &[Stored]) -> Result<Vec<Class>, Status> {
     let mut found = Vec::new();
     // One in a cluster is marked at most, so the others are not read any further: this is asked at each pod's create.
     for stored in all {
-        if stored.body_as::<Mark>().map_err(stored_status)?.global_default {
+        let may_be_marked =
+            std::str::from_utf8(stored.body()).ok().is_none_or(|json| json.contains("\"globalDefault\":true"));
+        if may_be_marked && stored.body_as::<Mark>().map_err(stored_status)?.global_default {
             found.push(class(&stored.object().map_err(stored_status)?));
         }
     }

@@ -1,15 +1,17 @@
 //! Every pod runs as a service account, and finds that account's token, the cluster's CA and its namespace in files.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_api::object::Object;
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_api::validate::DNS1123_LABEL_MAX_LENGTH;
 use quorate_apiserver_auth::authorize::node::references;
-use quorate_apiserver_storage::{Home, Storage, stored_status};
+use quorate_apiserver_storage::{Home, Storage, Stored, stored_status};
 use quorate_env::Env;
-use quorate_raft_store::Consistency;
+use quorate_raft_store::{Consistency, Revision};
 use serde_json::{Value, json};
 
 use super::{AdmissionRequest, MIRROR_ANNOTATION, Operation};
@@ -23,6 +25,32 @@ pub const TOKEN_SECONDS: i64 = 3607;
 /// `default` is made by a controller right after its namespace: a pod that comes at once waits for it so long.
 const DEFAULT_ATTEMPTS: u32 = 10;
 const DEFAULT_WAIT: Duration = Duration::from_millis(100);
+
+/// The account that was decoded last. Pods come in bursts of one workload.
+#[derive(Debug, Default)]
+pub(super) struct LastAccount(Mutex<Option<Decoded>>);
+
+#[derive(Debug)]
+struct Decoded {
+    key: Vec<u8>,
+    revision: Revision,
+    account: Arc<Object>,
+}
+
+impl LastAccount {
+    fn decoded(&self, stored: &Stored) -> Result<Arc<Object>, Status> {
+        if let Some(last) =
+            self.0.lock().as_ref().filter(|last| last.revision == stored.revision && last.key == stored.key)
+        {
+            return Ok(Arc::clone(&last.account));
+        }
+
+        let account = Arc::new(stored.object_with_encoded_managers().map_err(stored_status)?);
+        *self.0.lock() =
+            Some(Decoded { key: stored.key.to_vec(), revision: stored.revision, account: Arc::clone(&account) });
+        Ok(account)
+    }
+}
 
 pub(super) async fn mutate(
     request: &AdmissionRequest<'_>,
@@ -90,18 +118,20 @@ pub(super) async fn account(
     name: &str,
     storage: &Storage,
     env: &Env,
-) -> Result<Object, Status> {
-    let home = Home::new("", "serviceaccounts");
+) -> Result<Arc<Object>, Status> {
     let known = &request.context.progress.account;
-    if let Some(stored) = known.get().filter(|stored| stored.key == home.object(request.namespace, name)) {
-        return stored.object().map_err(stored_status);
+    if let Some(account) = known.get().filter(|it| it.name() == name && it.namespace() == Some(request.namespace)) {
+        return Ok(Arc::clone(account));
     }
+
+    let home = Home::new("", "serviceaccounts");
     let attempts = if name == DEFAULT_NAME { DEFAULT_ATTEMPTS } else { 1 };
     for attempt in 0..attempts {
         for consistency in [Consistency::Local, Consistency::Linearizable] {
             if let Some(stored) = storage.get(&home, request.namespace, name, consistency).await? {
-                known.get_or_init(|| stored.clone());
-                return stored.object().map_err(stored_status);
+                let account = request.admission().last_account.decoded(&stored)?;
+                known.get_or_init(|| Arc::clone(&account));
+                return Ok(account);
             }
         }
         if attempt + 1 < attempts {

@@ -36,6 +36,9 @@ impl<'a> Shown<'a> {
         let kind = request.own_kind().cloned().unwrap_or_else(|| row.gvk());
         let mut both = [object, request.old].map(|one| one.map(Cow::Borrowed));
         for one in both.iter_mut().flatten() {
+            if one.encoded_managers().is_some() {
+                one.to_mut().decode_managers();
+            }
             if request.own_kind().is_none() && one.api_version() != row.api_version {
                 convert(request, one.to_mut(), row).await?;
             }

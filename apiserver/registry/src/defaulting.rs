@@ -1,6 +1,7 @@
 //! The words that defaulting is written in. "Unset" follows upstream's types: an optional field is unset when absent or
 //! null, a plain string also when empty, a plain number also when zero.
 
+use quorate_api::lookup::{entry, member, member_mut};
 use serde_json::{Map, Value};
 
 /// Gives an absent or null field its default.
@@ -11,7 +12,7 @@ pub fn default_value(of: &mut Value, name: &str, default: impl Into<Value>) {
 }
 
 pub(crate) fn default_entry(fields: &mut Map<String, Value>, name: &str, default: impl Into<Value>) {
-    if fields.get(name).is_none_or(Value::is_null) {
+    if entry(fields, name).is_none_or(Value::is_null) {
         fields.insert(name.to_owned(), default.into());
     }
 }
@@ -25,7 +26,7 @@ pub(crate) fn default_text(of: &mut Value, name: &str, default: &str) {
 
 /// Gives an absent or zero number its default.
 pub(crate) fn default_number(of: &mut Value, name: &str, default: i64) {
-    if of.get(name).and_then(Value::as_i64).unwrap_or_default() == 0 {
+    if member(of, name).and_then(Value::as_i64).unwrap_or_default() == 0 {
         set(of, name, default);
     }
 }
@@ -41,7 +42,7 @@ pub(crate) fn remove(of: &mut Value, name: &str) -> Option<Value> {
 }
 
 pub(crate) fn text<'a>(of: &'a Value, name: &str) -> &'a str {
-    of.get(name).and_then(Value::as_str).unwrap_or_default()
+    member(of, name).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// The field `name`, an empty map put there if it is unset.
@@ -55,14 +56,14 @@ pub fn ensure<'a>(of: &'a mut Map<String, Value>, name: &str) -> &'a mut Value {
 
 /// Runs `change` on the field `name` if it is set.
 pub(crate) fn with(of: &mut Value, name: &str, change: impl FnOnce(&mut Value)) {
-    if let Some(field) = of.get_mut(name).filter(|field| !field.is_null()) {
+    if let Some(field) = member_mut(of, name).filter(|field| !field.is_null()) {
         change(field);
     }
 }
 
 /// Runs `change` on each item of the list `name`.
 pub(crate) fn each(of: &mut Value, name: &str, change: impl FnMut(&mut Value)) {
-    if let Some(items) = of.get_mut(name).and_then(Value::as_array_mut) {
+    if let Some(items) = member_mut(of, name).and_then(Value::as_array_mut) {
         items.iter_mut().for_each(change);
     }
 }

@@ -108,7 +108,7 @@ pub(crate) fn or<'a>(text: &'a str, otherwise: &'a str) -> &'a str {
 }
 
 pub fn field<'a>(of: &'a Value, name: &str) -> &'a str {
-    of.get(name).and_then(Value::as_str).unwrap_or_default()
+    quorate_api::lookup::member(of, name).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// The first few items and how many more there are.

@@ -1,9 +1,13 @@
 //! Fields whose feature is off in a server with upstream's defaults: what clients send of them is dropped, unless the
 //! stored object has such a field already.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use quorate_api::lookup::entry;
 use quorate_api::name::Gvk;
 use quorate_api::object::Object;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::kinds;
 
@@ -25,6 +29,72 @@ const POD_SPEC_FIELDS: &[&str] = &[
 /// Where a Job, or the template of a CronJob, asks for a PodGroup.
 const JOB_SCHEDULING: [(&str, &str); 2] = [("Job", "spec/scheduling"), ("CronJob", "spec/jobTemplate/spec/scheduling")];
 
+/// By group and kind.
+static GATES: LazyLock<BTreeMap<(&str, &str), Gates>> =
+    LazyLock::new(|| kinds::all().map(|kind| ((kind.group, kind.name), Gates::of(kind))).collect());
+
+/// The gated fields of one kind.
+struct Gates {
+    places: Vec<String>,
+    steps: Steps,
+}
+
+/// All places as one tree. Nearly no object has a gated field, and one walk shows that.
+#[derive(Default)]
+struct Steps {
+    is_place: bool,
+    named: Vec<(String, Steps)>,
+    each: Option<Box<Steps>>,
+}
+
+impl Gates {
+    fn of(kind: &kinds::Kind) -> Self {
+        let in_pod_spec =
+            kind.pod_spec.iter().flat_map(|spec| POD_SPEC_FIELDS.iter().map(move |field| format!("{spec}/{field}")));
+        let places: Vec<String> = kind.gated.iter().map(|place| (*place).to_owned()).chain(in_pod_spec).collect();
+
+        let mut steps = Steps::default();
+        for place in &places {
+            steps.insert(&place.split('/').collect::<Vec<_>>());
+        }
+
+        Self { places, steps }
+    }
+}
+
+impl Steps {
+    fn insert(&mut self, place: &[&str]) {
+        match place {
+            [] => self.is_place = true,
+            ["*", rest @ ..] => self.each.get_or_insert_default().insert(rest),
+            [names, rest @ ..] => {
+                for name in names.split('|') {
+                    let known = self.named.iter().position(|(own, _)| own == name);
+                    let index = known.unwrap_or_else(|| {
+                        self.named.push((name.to_owned(), Self::default()));
+                        self.named.len() - 1
+                    });
+                    self.named[index].1.insert(rest);
+                }
+            }
+        }
+    }
+
+    fn reach(&self, value: &Value) -> bool {
+        match value {
+            _ if self.is_place => true,
+            Value::Object(fields) => self.reach_into(fields),
+            Value::Array(items) => self.each.as_ref().is_some_and(|each| items.iter().any(|item| each.reach(item))),
+            _ => false,
+        }
+    }
+
+    fn reach_into(&self, fields: &Map<String, Value>) -> bool {
+        self.named.iter().any(|(name, steps)| entry(fields, name).is_some_and(|field| steps.reach(field)))
+            || self.each.as_ref().is_some_and(|each| fields.values().any(|field| each.reach(field)))
+    }
+}
+
 /// Drops from a write of a kind's object what a server with default features does not know.
 pub fn drop_fields(kind: &Gvk, new: &mut Object, old: Option<&Object>) {
     drop_reporting(kind, new, old, true);
@@ -37,14 +107,11 @@ pub fn drop_scheduling_group(kind: &Gvk, new: &mut Object, old: Option<&Object>)
 
 /// Does both, the second unless `pod_groups` are served. Returns a warning for each field that was dropped.
 pub fn drop_reporting(kind: &Gvk, new: &mut Object, old: Option<&Object>, pod_groups: bool) -> Vec<String> {
-    let Some(known) = kinds::find(&kind.group, &kind.kind) else { return Vec::new() };
+    let Some(gates) = GATES.get(&(kind.group.as_str(), kind.kind.as_str())) else { return Vec::new() };
     let (mut unknown, mut off) = (Vec::new(), Vec::new());
-    for place in known.gated {
-        drop_field(place, new, old, &mut unknown);
-    }
-    if let Some(spec) = known.pod_spec {
-        for field in POD_SPEC_FIELDS {
-            drop_field(&[spec, *field].join("/"), new, old, &mut unknown);
+    if gates.steps.reach_into(new.as_map()) {
+        for place in &gates.places {
+            drop_field(place, new, old, &mut unknown);
         }
     }
     if !pod_groups {

@@ -26,6 +26,7 @@ pub fn keep_metadata(new: &mut Object, old: &Object) {
 
 fn put_back(new: &mut Map<String, Value>, old: Option<&Map<String, Value>>, field: &str) {
     match old.and_then(|old| old.get(field)) {
+        Some(value) if new.get(field) == Some(value) => {}
         Some(value) => {
             new.insert(field.to_owned(), value.clone());
         }

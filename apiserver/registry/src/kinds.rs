@@ -47,8 +47,8 @@ const GROUPS: &[&[Kind]] = &[
 /// A built-in kind with a strategy of its own, which is the same for all its versions.
 #[derive(Clone, Copy)]
 pub(crate) struct Kind {
-    group: &'static str,
-    name: &'static str,
+    pub(crate) group: &'static str,
+    pub(crate) name: &'static str,
     plural: &'static str,
     /// The stored version.
     api_version: &'static str,
@@ -105,7 +105,7 @@ impl Documentation {
     }
 }
 
-fn all() -> impl Iterator<Item = &'static Kind> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Kind> {
     GROUPS.iter().copied().flatten()
 }
 

@@ -104,6 +104,8 @@ pub struct Row {
     pub home: Home,
     /// Present when a CustomResourceDefinition made the row.
     pub custom: Option<Arc<Custom>>,
+    /// The built-in types of the served and of the stored version, which every write needs several times.
+    schemas: [Option<&'static schema::Type>; 2],
 }
 
 impl Row {
@@ -158,8 +160,19 @@ impl Row {
         if let Some(custom) = &self.custom {
             return Shape::of_custom(custom.schema());
         }
-        let schema = schema::for_gvk(&self.gvk()).or_else(|| schema::for_gvk(&self.resource.storage));
-        schema.map_or(Shape::Deduced, Shape::Message)
+        self.schema().or(self.storage_schema()).map_or(Shape::Deduced, Shape::Message)
+    }
+
+    /// The built-in type of the served version.
+    #[doc(hidden)]
+    pub fn schema(&self) -> Option<&'static schema::Type> {
+        self.schemas[0]
+    }
+
+    /// The built-in type of the stored version.
+    #[doc(hidden)]
+    pub fn storage_schema(&self) -> Option<&'static schema::Type> {
+        self.schemas[1]
     }
 
     /// Whether this is the row of `plural` in `group`, in any version.
@@ -284,5 +297,6 @@ fn built_in_row(table: &Table, resource: &Arc<Resource>, version: &str) -> Row {
         storage_message,
         home,
         custom: None,
+        schemas: [&gvk, &resource.storage].map(schema::for_gvk),
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_api::field::{BoundedErrors, FieldError, FieldPath};
+use quorate_api::lookup::{entry, member};
 use quorate_api::object::Object;
 use serde_json::Value;
 
@@ -26,7 +27,7 @@ pub struct At<'a> {
 impl<'a> At<'a> {
     /// The top-level field `name` of `object`.
     pub fn top(object: &'a Object, name: &str) -> Self {
-        Self { value: object.as_map().get(name).filter(|value| !value.is_null()), path: FieldPath::new(name) }
+        Self { value: entry(object.as_map(), name).filter(|value| !value.is_null()), path: FieldPath::new(name) }
     }
 
     /// No field in particular; upstream's messages show it so.
@@ -45,7 +46,7 @@ impl<'a> At<'a> {
     }
 
     pub fn field(&self, name: &str) -> At<'a> {
-        let value = self.value.and_then(|value| value.get(name)).filter(|value| !value.is_null());
+        let value = self.value.and_then(|value| member(value, name)).filter(|value| !value.is_null());
         At { value, path: self.path.child(name) }
     }
 
@@ -59,7 +60,7 @@ impl<'a> At<'a> {
     }
 
     pub fn key(&self, key: &str) -> At<'a> {
-        At { value: self.value.and_then(|value| value.get(key)), path: self.path.key(key) }
+        At { value: self.value.and_then(|value| member(value, key)), path: self.path.key(key) }
     }
 
     pub(crate) fn items(&self) -> impl Iterator<Item = At<'a>> + use<'a> {

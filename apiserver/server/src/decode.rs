@@ -62,10 +62,17 @@ fn value(call: &Call, body: &[u8], expected: &Gvk, validation: FieldValidation) 
         mismatch(&found, expected)?;
         return Ok(value);
     }
-    let found = TypeFields::read(body, encoding).and_then(|fields| fields.kind(expected));
+
+    // A body of another kind, or one that is no object at all, is refused for that before any other fault.
+    let decoded = text(body, encoding, schema::for_gvk(expected), validation);
+    let fields = match &decoded {
+        Ok(decoded) => TypeFields::of(&decoded.value),
+        Err(_) => TypeFields::read(body, encoding),
+    };
+    let found = fields.and_then(|fields| fields.kind(expected));
     mismatch(&found.map_err(|why| unrecognized(expected, &why, body))?, expected)?;
-    let decoded =
-        text(body, encoding, schema::for_gvk(expected), validation).map_err(|error| unfit(expected, &error))?;
+
+    let decoded = decoded.map_err(|error| unfit(expected, &error))?;
     for warning in decoded.warnings {
         call.warnings.add(warning);
     }

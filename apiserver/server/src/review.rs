@@ -58,6 +58,7 @@ fn note_managers(call: &Call, row: &Row, review: &mut Object) -> Result<(), Stat
     }
     let writer = Writer::of_path(call, row, true);
     let mut whole = writer.with_managers(review.clone(), None)?;
+    whole.decode_managers();
     match whole.metadata_mut().remove(MANAGED_FIELDS) {
         Some(managers) => review.metadata_mut().insert(MANAGED_FIELDS.to_owned(), managers),
         None => review.metadata_mut().remove(MANAGED_FIELDS),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use http::Response;
 use quorate_api::quote::quote;
 use quorate_api::resource::Verb;
@@ -28,7 +29,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return Ok(respond::unknown_path());
     }
     if !call.info.is_resource {
-        return paths::handle(call).await;
+        return paths::handle(call).boxed().await;
     }
     if let Some(mount) = call.server.mounted().filter(|mount| mount.serves(&call.info)).cloned() {
         return Box::pin(mount.handle(call)).await;
@@ -43,7 +44,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return Box::pin(crate::node_tunnel::handle(call)).await;
     }
     if crate::podpeers::is_asked(&call.info) {
-        return crate::podpeers::handle(call).await;
+        return crate::podpeers::handle(call).boxed().await;
     }
     dispatch_to_row(call).await
 }
@@ -78,28 +79,30 @@ pub(crate) async fn dispatch_to_row(call: &mut Call) -> Result<Response<Body>, S
         check_name(call)?;
     }
     if !call.info.subresource.is_empty() {
-        return subresource::dispatch(call, &row).await;
+        return subresource::dispatch(call, &row).boxed().await;
     }
     // What can only be created has no route with a name.
     if !call.info.name.is_empty() && !row.allows(Verb::Get) {
         return Err(Status::unknown_resource());
     }
     let verb = allowed_verb(call, &row)?;
-    let response = match verb {
-        Verb::Get | Verb::List if row.is("", "componentstatuses") => crate::components::handle(call, &row).await,
-        Verb::Get => get::handle(call, &row).await,
-        Verb::List => list::handle(call, &row).await,
-        Verb::Watch => watch::handle(call, &row).await,
-        Verb::Create if row.is("", "bindings") => subresource::binding::handle(call, &row).await,
+    // On the heap, so that a request copies only the state of its own verb.
+    let handled = match verb {
+        Verb::Get | Verb::List if row.is("", "componentstatuses") => crate::components::handle(call, &row).boxed(),
+        Verb::Get => get::handle(call, &row).boxed(),
+        Verb::List => list::handle(call, &row).boxed(),
+        Verb::Watch => watch::handle(call, &row).boxed(),
+        Verb::Create if row.is("", "bindings") => subresource::binding::handle(call, &row).boxed(),
         Verb::Create => match Question::of(&row) {
-            Some(question) => review::handle(call, &row, question).await,
-            None => create::handle(call, &row).await,
+            Some(question) => review::handle(call, &row, question).boxed(),
+            None => create::handle(call, &row).boxed(),
         },
-        Verb::Update => update::handle(call, &row).await,
-        Verb::Patch => patch::handle(call, &row).await,
-        Verb::Delete => delete::handle(call, &row).await,
-        Verb::DeleteCollection => delete_collection::handle(call, &row).await,
-    }?;
+        Verb::Update => update::handle(call, &row).boxed(),
+        Verb::Patch => patch::handle(call, &row).boxed(),
+        Verb::Delete => delete::handle(call, &row).boxed(),
+        Verb::DeleteCollection => delete_collection::handle(call, &row).boxed(),
+    };
+    let response = handled.await?;
     // Afterwards, as upstream: what is not there is 404 in any form.
     if matches!(verb, Verb::Get | Verb::List) {
         negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;

@@ -28,7 +28,8 @@ struct Reading {
 impl Reading {
     /// None if the changes are not at hand.
     fn advance(&mut self, head: Revision) -> Option<()> {
-        while self.changes.progress() < head {
+        // That call catches up with the watch dispatcher, which under load is often a step behind.
+        while self.changes.progress() < head && !self.changes.is_at_head() {
             let Some(batch) = self.changes.next().now_or_never() else { break };
             for event in &*batch.ok()?.events {
                 match &event.change {

@@ -7,14 +7,13 @@
 //! ```
 //! Numbers are little-endian; splice and metadata offsets count from the body's start.
 
-mod members;
-
 use std::fmt::Display;
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 use quorate_api::codec::json::escaped_as_go;
-use quorate_api::object::Object;
+use quorate_api::codec::scan;
+use quorate_api::object::{EncodedManagers, MANAGED_FIELDS, Object};
 use quorate_api::selector::Labels;
 use quorate_raft_store::{KeyValue, Revision};
 use serde::de::DeserializeOwned;
@@ -28,6 +27,7 @@ const FORMAT: u8 = 1;
 const FIXED_BYTES: usize = 20;
 /// Room for most objects.
 const USUAL_BYTES: usize = 4 << 10;
+const MANAGERS_KEY: &str = "\"managedFields\":";
 /// `metadata.deletionTimestamp` is set.
 const FLAG_DELETING: u8 = 1;
 
@@ -70,7 +70,7 @@ pub fn encode(object: &Object, header: &HeaderFields<'_>) -> Vec<u8> {
         put_text(&mut out, value);
     }
     let body_start = out.len();
-    let spans = write_body(&mut out, root, metadata);
+    let spans = write_body(&mut out, object, metadata);
     let numbers = [body_start, spans.splice - body_start, spans.metadata.0 - body_start, spans.metadata.1 - body_start];
     for (at, number) in numbers.into_iter().enumerate() {
         out[4 + at * 4..8 + at * 4].copy_from_slice(&length(number).to_le_bytes());
@@ -84,7 +84,8 @@ struct Spans {
     metadata: (usize, usize),
 }
 
-fn write_body(out: &mut Vec<u8>, root: &Map<String, Value>, metadata: &Map<String, Value>) -> Spans {
+fn write_body(out: &mut Vec<u8>, object: &Object, metadata: &Map<String, Value>) -> Spans {
+    let root = object.as_map();
     let mut spans = Spans { splice: 0, metadata: (0, 0) };
     let mut separator = b'{';
     for (key, value) in root {
@@ -94,7 +95,7 @@ fn write_body(out: &mut Vec<u8>, root: &Map<String, Value>, metadata: &Map<Strin
         out.push(b':');
         if key == "metadata" {
             let start = out.len();
-            spans.splice = write_metadata(out, metadata);
+            spans.splice = write_metadata(out, metadata, object.encoded_managers());
             spans.metadata = (start, out.len());
         } else if key == "data" && root.get("kind").is_some_and(|kind| kind == "ControllerRevision") {
             // Upstream's controllers and kubectl know a revision by these very bytes.
@@ -109,12 +110,16 @@ fn write_body(out: &mut Vec<u8>, root: &Map<String, Value>, metadata: &Map<Strin
 
 /// Every stored object has a uid, which sorts after resourceVersion: the splice point is always before some key.
 /// A ComponentStatus has none, but is never stored, and so has no revision to splice in.
-fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
+fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>, mut managers: Option<&EncodedManagers>) -> usize {
     let mut splice = None;
     let mut separator = b'{';
     for (key, value) in metadata.iter().filter(|(key, _)| *key != "resourceVersion") {
         out.push(separator);
         separator = b',';
+        if let Some(managers) = managers.take_if(|_| key.as_str() > MANAGED_FIELDS) {
+            write_managers(out, managers);
+            out.push(b',');
+        }
         if splice.is_none() && key.as_str() > "resourceVersion" {
             splice = Some(out.len());
         }
@@ -122,8 +127,17 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
         out.push(b':');
         write_value(out, value);
     }
+    if let Some(managers) = managers {
+        out.push(separator);
+        write_managers(out, managers);
+    }
     out.push(b'}');
     splice.unwrap_or(out.len())
+}
+
+fn write_managers(out: &mut Vec<u8>, managers: &EncodedManagers) {
+    out.extend_from_slice(MANAGERS_KEY.as_bytes());
+    out.extend_from_slice(managers.json().as_bytes());
 }
 
 fn write_text(out: &mut Vec<u8>, text: &str) {
@@ -225,6 +239,12 @@ impl<B: Deref<Target = [u8]>> Version<B> {
         &self.body()[self.metadata.0..self.metadata.1]
     }
 
+    /// The JSON behind `metadata`, from the comma or brace that follows it.
+    #[doc(hidden)]
+    pub fn behind_metadata(&self) -> &[u8] {
+        &self.body()[self.metadata.1..]
+    }
+
     pub fn is_deleting(&self) -> bool {
         self.value.get(3).is_some_and(|flags| flags & FLAG_DELETING != 0)
     }
@@ -239,8 +259,8 @@ impl<B: Deref<Target = [u8]>> Version<B> {
         let mut from = 0;
         if without.type_fields {
             let members = before.strip_suffix(b"\"metadata\":").unwrap_or_default();
-            let kind = members::last_text(members, "kind").or_else(|| members::find(members, "kind"));
-            for cut in members::find(members, "apiVersion").into_iter().chain(kind) {
+            let kind = scan::last_text(members, "kind").or_else(|| scan::find(members, "kind"));
+            for cut in scan::find(members, "apiVersion").into_iter().chain(kind) {
                 out.extend_from_slice(before.get(from..cut.start).unwrap_or_default());
                 from = cut.end;
             }
@@ -253,7 +273,7 @@ impl<B: Deref<Target = [u8]>> Version<B> {
     /// Appends the JSON of `metadata` alone.
     pub fn write_metadata_json(&self, without: Without, out: &mut Vec<u8>) {
         let (before, behind) = self.metadata().split_at(self.splice - self.metadata.0);
-        let cut = without.managed_fields.then(|| members::find(before, "managedFields")).flatten().unwrap_or_default();
+        let cut = without.managed_fields.then(|| scan::find(before, "managedFields")).flatten().unwrap_or_default();
         out.extend_from_slice(&before[..cut.start]);
         out.extend_from_slice(&before[cut.end..]);
         debug_assert!(self.revision == Revision(0) || !behind.is_empty(), "a stored object has a uid");
@@ -263,7 +283,7 @@ impl<B: Deref<Target = [u8]>> Version<B> {
 
     /// `metadata.uid`, which is the last of the metadata.
     pub fn uid(&self) -> Option<&[u8]> {
-        let Range { start, end } = members::last_text(self.metadata(), "uid")?;
+        let Range { start, end } = scan::last_text(self.metadata(), "uid")?;
         self.metadata()[start..end].strip_prefix(b"\"uid\":\"")?.strip_suffix(b"\"}")
     }
 
@@ -293,7 +313,31 @@ impl<B: Deref<Target = [u8]>> Version<B> {
 
     /// Parses the body and sets resourceVersion.
     pub fn object(&self) -> Result<Object, StoredError> {
-        let value: Value = self.body_as()?;
+        self.object_of(self.body_as()?)
+    }
+
+    /// The same, with its managers left as JSON.
+    #[doc(hidden)]
+    pub fn object_with_encoded_managers(&self) -> Result<Object, StoredError> {
+        let Some((before, managers, behind)) = self.split_at_managers() else { return self.object() };
+        let value = serde_json::from_str(&[before, behind].concat()).map_err(|error| self.damaged(&error))?;
+
+        let mut object = self.object_of(value)?;
+        object.replace_managers(Some(EncodedManagers::new(managers.to_owned())));
+        Ok(object)
+    }
+
+    /// The body before `metadata.managedFields`, their list, and the body behind them. The uid always follows them.
+    fn split_at_managers(&self) -> Option<(&str, &str, &str)> {
+        let member = scan::find(self.metadata(), MANAGED_FIELDS)?;
+        let (before, rest) = std::str::from_utf8(self.body()).ok()?.split_at_checked(self.metadata.0 + member.start)?;
+        let (member, behind) = rest.split_at_checked(member.len())?;
+        let managers = member.strip_prefix(MANAGERS_KEY)?.strip_suffix(',')?;
+
+        managers.starts_with("[{").then_some((before, managers, behind))
+    }
+
+    fn object_of(&self, value: Value) -> Result<Object, StoredError> {
         let mut object = Object::from_value(value).map_err(|error| self.damaged(&error))?;
         if self.revision != Revision(0) {
             object.set_resource_version(Some(&self.revision.to_string()));
@@ -447,6 +491,20 @@ mod tests {
             let (stored, without) = (stored(whole, &[]), Without { type_fields: true, managed_fields: true });
             assert_eq!(text(|out| stored.write_json(without, out)), bare.to_string());
             assert_eq!(stored.uid(), Some(&b"u"[..]));
+        }
+    }
+
+    #[test]
+    fn encoded_managers_are_written_back_in_their_place() {
+        let managers = json!([{"fieldsV1": {"k:{\"name\":\"]\"}": {}}}]);
+        for mut metadata in [json!({"uid": "u"}), json!({"labels": {"managedFields": ""}, "name": "p", "uid": "u"})] {
+            metadata["managedFields"] = managers.clone();
+            let stored = stored(json!({"data": {"managedFields": []}, "metadata": metadata, "spec": {}}), &[]);
+            let object = stored.object_with_encoded_managers().unwrap();
+
+            assert_eq!(object.encoded_managers().unwrap().tree(), &managers);
+            assert_eq!(object.to_value(), stored.object().unwrap().into_value());
+            assert_eq!(encode(&object, &HeaderFields { schema_level: 3, fields: &[] }), stored.value()[..]);
         }
     }
 

@@ -13,6 +13,7 @@ mod custom;
 mod delete;
 mod devices;
 mod early;
+mod encoded_managers;
 mod encodings;
 mod examples;
 mod fairness;

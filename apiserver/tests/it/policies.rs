@@ -60,6 +60,22 @@ async fn a_denial_goes_by_parameters_is_audited_and_ends_with_its_binding() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_policy_sees_the_managers_before_and_after() {
+    let world = World::new().await;
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["configmaps"]});
+    let names = |object: &str| format!("dyn({object}.metadata).managedFields.map(entry, entry.manager).join(',')");
+    let message = format!("{} + ' then ' + {}", names("oldObject"), names("object"));
+    let validation = json!({"expression": "false", "messageExpression": message});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [validation]});
+    install(&world, "validating", policy, json!({"validationActions": ["Deny"]})).await;
+    world.config_map("c", &json!({"a": ""})).await.expect(201);
+
+    let path = "/api/v1/namespaces/a/configmaps/c?fieldManager=m";
+    let message = world.merge(path, &json!({"data": {"b": ""}})).await.expect(422).message();
+    assert!(message.ends_with("denied request: kube-apiserver then kube-apiserver,m"), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_policy_judges_the_configurations_of_webhooks_but_not_its_own() {
     let world = World::new().await;
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*"]});

@@ -85,6 +85,7 @@ struct MemoryLogContent {
     meta: BTreeMap<&'static str, Bytes>,
     full: bool,
     stalled: bool,
+    bytes_written: u64,
     /// What is really on the disk, where a sync was left out.
     #[cfg(feature = "seeded-bugs")]
     synced: Option<Box<MemoryLogContent>>,
@@ -98,6 +99,10 @@ impl MemoryLog {
         #[cfg(feature = "seeded-bugs")]
         let content = content.synced.clone().map_or(content, |synced| *synced);
         Self(Mutex::new(MemoryLogContent { full: false, ..content }))
+    }
+
+    pub(crate) fn bytes_written(&self) -> u64 {
+        self.0.lock().bytes_written
     }
 
     /// Let each write take up to `most`.
@@ -131,6 +136,9 @@ impl LogDisk for MemoryLog {
             content.synced = Some(Box::new(content.clone()));
         }
         for op in ops {
+            if let LogOp::Put { record: bytes, .. } | LogOp::Meta { value: bytes, .. } = op {
+                content.bytes_written += bytes.len() as u64;
+            }
             match op {
                 LogOp::Put { index, record } => drop(content.records.insert(*index, record.clone())),
                 LogOp::RemoveFrom { index } => drop(content.records.split_off(index)),

@@ -58,6 +58,18 @@ impl SimulatedDisk {
         self.state.checkpoints.load(Ordering::Relaxed)
     }
 
+    /// How many point reads and range scans the state has served.
+    #[doc(hidden)]
+    pub fn reads(&self) -> u64 {
+        self.state.reads.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of all keys and values that were written to the log and to the state.
+    #[doc(hidden)]
+    pub fn bytes_written(&self) -> u64 {
+        self.log.bytes_written() + self.state.bytes_written.load(Ordering::Relaxed)
+    }
+
     /// Refuse writes of the log for want of space, or stop refusing.
     pub fn set_full(&self, full: bool) {
         self.log.set_full(full);
@@ -77,6 +89,8 @@ pub(crate) struct MemoryState {
     /// The checkpoint that this is, if it is one.
     files: Option<Files>,
     checkpoints: AtomicU64,
+    reads: AtomicU64,
+    bytes_written: AtomicU64,
 }
 
 impl MemoryState {
@@ -103,7 +117,10 @@ impl MemoryState {
     }
 }
 
-struct MemoryView<'a>(&'a Families);
+struct MemoryView<'a> {
+    families: &'a Families,
+    reads: &'a AtomicU64,
+}
 
 struct MemoryCursor<'a> {
     map: &'a BTreeMap<Bytes, Bytes>,
@@ -145,12 +162,14 @@ impl Cursor for MemoryCursor<'_> {
 
 impl View for MemoryView<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        Ok(self.0[family as usize].get(key).cloned())
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        Ok(self.families[family as usize].get(key).cloned())
     }
 
     fn cursor<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
         let to = if to.is_empty() { Bound::Unbounded } else { Bound::Excluded(Bytes::copy_from_slice(to)) };
-        let mut cursor = MemoryCursor { map: &self.0[family as usize], to, at: None };
+        let mut cursor = MemoryCursor { map: &self.families[family as usize], to, at: None };
         cursor.at = cursor.first(Bound::Included(from));
         Ok(Box::new(cursor))
     }
@@ -158,11 +177,11 @@ impl View for MemoryView<'_> {
 
 impl StateDisk for MemoryState {
     fn view(&self, read: &mut dyn FnMut(&dyn View)) {
-        read(&MemoryView(&self.live.read()));
+        read(&MemoryView { families: &self.live.read(), reads: &self.reads });
     }
 
     fn get_cached(&self, family: Family, key: &[u8]) -> Option<Result<Option<Bytes>, DiskError>> {
-        Some(MemoryView(&self.live.read()).get(family, key))
+        Some(MemoryView { families: &self.live.read(), reads: &self.reads }.get(family, key))
     }
 
     fn write(&self, batch: &Batch) -> Result<(), DiskError> {
@@ -172,6 +191,8 @@ impl StateDisk for MemoryState {
         }
         for (family, changes) in batch.changes.iter().enumerate() {
             for (key, value) in changes {
+                let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
+                self.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
                 match value {
                     Some(value) => live[family].insert(key.clone(), value.clone()),
                     None => live[family].remove(key),

@@ -1,10 +1,10 @@
 //! The normal form.
 
 use proptest::prelude::*;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::kind;
-use crate::codec::{DecodeError, canonicalize, json};
+use crate::codec::{DecodeError, FieldValidation, canonicalize, canonicalize_changed, json};
 use crate::schema::sample;
 use crate::schema::{self, Type};
 
@@ -110,5 +110,33 @@ proptest! {
             let once = canonical(schema, sample::object(schema, seed)).unwrap();
             prop_assert_eq!(&canonical(schema, once.clone()).unwrap(), &once, "{}", schema.name);
         }
+    }
+
+    /// One top-level field of a stored object is replaced by a valid value, or by any.
+    #[test]
+    fn skipping_what_is_stored_changes_no_result(seed in any::<u64>(), any in prop::option::of(super::any_json())) {
+        for (version, name) in [("v1", "Pod"), ("v1", "Node"), ("apps/v1", "Deployment"), ("v1", "Event")] {
+            let schema = kind(version, name);
+            let stored = canonical(schema, sample::object(schema, seed)).unwrap();
+            let field = schema.fields[usize::try_from(seed % 64).unwrap() % schema.fields.len()].name;
+            let mut patched = stored.clone();
+            patched[field] = any.clone().unwrap_or_else(|| sample::object(schema, !seed)[field].take());
+
+            let written = |stored: &Map<String, Value>| {
+                let mut checked = json::check_changed(patched.clone(), stored, Some(schema), FieldValidation::Warn)?;
+                canonicalize_changed(schema, checked.value.as_object_mut().unwrap(), stored).map(|()| checked)
+            };
+            prop_assert_eq!(written(stored.as_object().unwrap()), written(&Map::new()), "{}", name);
+        }
+    }
+
+    #[test]
+    fn a_time_in_utc_is_read_as_one_with_an_offset(
+        time in "(0000|0001|1969|2024|2026|9999)-[01][0-9]-[0-3][0-9]T[0-2][0-9]:[0-6][0-9]:[0-6][0-9]",
+    ) {
+        let read = |zone: &str| {
+            canonical(kind("v1", "Event"), json!({"firstTimestamp": format!("{time}{zone}")})).ok()
+        };
+        prop_assert_eq!(read("Z"), read("+00:00"));
     }
 }

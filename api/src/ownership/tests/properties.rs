@@ -13,7 +13,7 @@ fn step() -> impl Strategy<Value = PathElement> {
     ]
 }
 
-fn sets() -> impl Strategy<Value = FieldSet> {
+pub(super) fn sets() -> impl Strategy<Value = FieldSet> {
     prop::collection::vec(prop::collection::vec(step(), 1..4), 0..8).prop_map(|paths| {
         let mut set = FieldSet::default();
         for path in &paths {
@@ -24,7 +24,7 @@ fn sets() -> impl Strategy<Value = FieldSet> {
 }
 
 /// What one manager may want of a pod: scalars, maps, sets, keyed lists with defaulted keys, atomic lists.
-fn wishes() -> impl Strategy<Value = Value> {
+pub(super) fn wishes() -> impl Strategy<Value = Value> {
     let labels = prop::collection::btree_map("[a-c]", Just("1".to_owned()), 0..3);
     let finalizers = prop::collection::btree_set("x/[a-c]", 0..3);
     let ports = prop::collection::btree_set(80i64..83, 0..3)

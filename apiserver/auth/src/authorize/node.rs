@@ -15,9 +15,11 @@ use quorate_raft_store::WatchRange;
 use super::rule::Rule;
 use super::rule_table::{NODE, RuleRow};
 
+mod fingerprint;
 pub mod references;
 mod ties;
 
+use fingerprint::Fingerprint;
 pub(crate) use references::Reference;
 use ties::{Holder, TYING, Ties};
 
@@ -42,6 +44,7 @@ type Counts = BTreeMap<(Box<str>, Reference), u32>;
 struct Bound {
     node: Box<str>,
     references: Box<[Reference]>,
+    fingerprint: Option<Fingerprint>,
 }
 
 impl std::fmt::Debug for NodeGraph {
@@ -62,21 +65,25 @@ impl View for NodeGraph {
         if stored.field("spec.nodeName") == Some("") {
             return graph.set(key, None);
         }
+
+        // Most changes of a pod are of its status: they need no work.
+        if graph.pods.get(key).and_then(|known| known.fingerprint).is_some_and(|known| known.matches(stored)) {
+            return;
+        }
+
         let read = references::read(stored.body()).unwrap_or_else(|error| {
             tracing::error!(error = %stored.damaged(&error), "the pod opens nothing to its node");
             None
         });
-        match read {
-            // Most changes of a pod are of its status: they need no work.
-            Some((node, references))
-                if graph
-                    .pods
-                    .get(key)
-                    .is_some_and(|known| *known.node == *node && *known.references == *references) => {}
-            Some((node, references)) => {
-                graph.set(key, Some(Bound { node: node.into(), references: references.into() }));
+        let fingerprint = Fingerprint::of(stored);
+        match (read, graph.pods.get_mut(key)) {
+            (Some((node, references)), Some(known)) if *known.node == *node && *known.references == *references => {
+                known.fingerprint = fingerprint;
             }
-            None => graph.set(key, None),
+            (Some((node, references)), _) => {
+                graph.set(key, Some(Bound { node: node.into(), references: references.into(), fingerprint }));
+            }
+            (None, _) => graph.set(key, None),
         }
     }
 

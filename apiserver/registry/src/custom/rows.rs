@@ -59,6 +59,7 @@ pub(super) fn of(definition: &Arc<Definition>, names: &Names) -> Vec<Arc<Row>> {
             legacy: false,
         };
         Arc::new(Row {
+            schemas: [None, None],
             version: spec.name.clone(),
             api_version: spec.api_version.clone(),
             message: message(spec),

@@ -2,6 +2,7 @@
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
+use quorate_api::object::{EncodedManagers, Object};
 use serde_json::{Map, Value};
 
 /// A map with a field is a B-tree node of eleven slots. An empty one in a list counts too: defaulting gives it fields.
@@ -13,6 +14,8 @@ const VALUE_BYTES: usize = 48;
 const KEY_BYTES: usize = 64;
 /// For each byte of YAML, CBOR or protobuf, at the worst: two bytes can be an object.
 const WORST_RATIO: usize = 400;
+/// For each byte of managers, usually. Short ones are not worth weighing.
+const MANAGERS_RATIO: usize = 16;
 /// What the decoders' own limits on objects and aliases let through.
 const WORST_BYTES: usize = 256 << 20;
 /// A write holds about so many trees of an object at once: its copies, its managers, and what admission sees.
@@ -24,17 +27,18 @@ pub(crate) const LARGE_BYTES: usize = 32 << 10;
 
 /// The tree of this JSON, without decoding it.
 pub(crate) fn of_json(json: &[u8]) -> usize {
-    let (mut bytes, mut in_text, mut is_escaped, mut last) = (json.len(), false, false, 0);
+    let mut bytes = json.len();
+    let mut last = 0;
     let mut is_field = false;
-    for &byte in json {
-        if in_text {
-            in_text = is_escaped || byte != b'"';
-            is_escaped = !is_escaped && byte == b'\\';
-            continue;
-        }
+    let mut rest = json.iter();
+    while let Some(&byte) = rest.next() {
         match byte {
             b' ' | b'\n' | b'\t' | b'\r' => continue,
-            b'"' => in_text = true,
+            b'"' => {
+                while rest.find(|byte| matches!(byte, b'"' | b'\\')) == Some(&b'\\') {
+                    rest.next();
+                }
+            }
             b'{' => {
                 is_field = last == b':';
                 bytes += OBJECT_BYTES;
@@ -48,6 +52,15 @@ pub(crate) fn of_json(json: &[u8]) -> usize {
         last = byte;
     }
     bytes
+}
+
+/// Encoded managers count as the tree that a reader may make of them.
+pub(crate) fn of_object(object: &Object) -> usize {
+    let managers = object.encoded_managers().map_or("", EncodedManagers::json);
+    let managers =
+        if managers.len() < LARGE_BYTES { managers.len() * MANAGERS_RATIO } else { of_json(managers.as_bytes()) };
+
+    of_map(object.as_map()) + managers
 }
 
 pub(crate) fn of_value(value: &Value) -> usize {

@@ -30,7 +30,7 @@ use crate::negotiate::{Form, MetaVersion, Output};
 use crate::present::encoded;
 use crate::verb::apply::{Configuration, is_apply, set_managers};
 use crate::verb::options::WriteOptions;
-use crate::verb::patch::Patch;
+use crate::verb::patch::{Patch, Target};
 use crate::verb::update::check_path;
 use crate::verb::write::{Part, Writer, owners};
 use crate::verb::{get, not_allowed};
@@ -112,7 +112,9 @@ async fn patch(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response
         Patch::read(call, schema::for_gvk(&kind).filter(|_| row.custom.is_none()), options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run).with_managers_as_given();
     let transform = |old: &Object| {
-        let mut scale = patch.applied_to(&scale_of(row, old)?, schema::for_gvk(&kind), call)?;
+        let current = scale_of(row, old)?;
+        let target = Target { document: current.clone(), stored: None, whole: &|| current.clone() };
+        let mut scale = patch.applied_to(target, schema::for_gvk(&kind), call)?;
         check_path(call, row, &mut scale)?;
         if let Some(field) = lacking(row, old).filter(|_| scale.get(REPLICAS).is_none()) {
             return Err(Status::bad_request(format!("{field} cannot be empty")));
@@ -136,7 +138,7 @@ fn updated(call: &Call, row: &Row, old: &Object, scale: &Object) -> Result<Objec
     let after = owners::after(&Given::Nothing, before.as_ref(), false, change);
     let mut new = scaled(row, old, scale)?;
     let after = Managed::read(after.as_ref()).unwrap_or_default();
-    set_managers(&mut new, &managed.after_scale(after, &row.api_version, &|version| replicas_in(row, version)));
+    set_managers(row, &mut new, &managed.after_scale(after, &row.api_version, &|version| replicas_in(row, version)));
     Ok(new)
 }
 
@@ -153,6 +155,7 @@ fn applied(call: &Call, row: &Row, old: &Object, wanted: &Configuration) -> Resu
     check_path(call, row, &mut scale)?;
     let mut new = scaled(row, old, &scale)?;
     set_managers(
+        row,
         &mut new,
         &managed.after_scale(applied.managed, &row.api_version, &|version| replicas_in(row, version)),
     );

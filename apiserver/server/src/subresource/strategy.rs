@@ -54,7 +54,9 @@ fn only(new: &mut Object, old: &Object, place: &str) {
             kept.remove(place);
         }
     }
+    new.decode_managers();
     if let Some(metadata) = new.as_map_mut().remove("metadata") {
+        kept.replace_managers(None);
         kept.as_map_mut().insert("metadata".to_owned(), metadata);
     }
     *new = kept;

@@ -3,7 +3,7 @@
 use http::header::CONTENT_TYPE;
 use quorate_api::codec::{self, DecodeError, Decoded, FieldValidation, MAX_FINDING_BYTES};
 use quorate_api::name::Gvk;
-use quorate_api::object::{MANAGED_FIELDS, Object};
+use quorate_api::object::{Object, managers_of};
 use quorate_api::ownership::{self, Applied, ApplyError, Conflicts, Managed, Versions, Write};
 use quorate_api::quote::clip;
 use quorate_api::schema;
@@ -14,7 +14,7 @@ use quorate_apiserver_registry::{Row, owned};
 use serde_json::{Map, Value};
 
 use super::update::check_path;
-use super::write::owners::{Served, served};
+use super::write::owners::{Served, encodes_managers, served};
 use crate::call::Call;
 use crate::memory::weight;
 use crate::negotiate::{APPLY_CBOR, APPLY_YAML, media_type};
@@ -85,7 +85,7 @@ impl Configuration {
             Some(old) => served(row, old),
             None => versions.shape(&row.api_version).map(ownership::nothing).unwrap_or_default(),
         };
-        let managers = old.and_then(|old| old.metadata()?.get(MANAGED_FIELDS));
+        let managers = old.and_then(managers_of);
         let write = Write {
             manager: &self.manager,
             api_version: &row.api_version,
@@ -110,7 +110,7 @@ impl Configuration {
             return Err(Status::conflict(&row.group_resource, &call.info.name, why));
         }
         check_path(call, row, &mut object)?;
-        set_managers(&mut object, &applied.managed);
+        set_managers(row, &mut object, &applied.managed);
         to_stored(row, &mut object);
         Ok(object)
     }
@@ -176,11 +176,16 @@ impl Configuration {
     }
 }
 
-pub(crate) fn set_managers(object: &mut Object, managed: &Managed) {
-    match managed.write() {
-        Some(field) => object.metadata_mut().insert(MANAGED_FIELDS.to_owned(), field),
-        None => object.metadata_mut().remove(MANAGED_FIELDS),
-    };
+pub(crate) fn set_managers(row: &Row, object: &mut Object, managed: &Managed) {
+    if encodes_managers(row) {
+        object.replace_managers(managed.encode());
+        return;
+    }
+
+    object.replace_managers(None);
+    if let Some(field) = managed.write() {
+        object.put_managers(field);
+    }
 }
 
 fn type_of(value: &Value) -> (String, String) {

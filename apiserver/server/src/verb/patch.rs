@@ -6,10 +6,10 @@ use http::Response;
 use quorate_api::codec::{self, DecodeError, FieldValidation};
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::GroupKind;
-use quorate_api::object::Object;
+use quorate_api::object::{MANAGED_FIELDS, Object};
 use quorate_api::patch::{PatchError, go_text, json_patch, merge, strategic};
 use quorate_api::quote::{clip, quote};
-use quorate_api::schema::{self, Type};
+use quorate_api::schema::Type;
 use quorate_api::status::{Details, Reason, Status};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::Row;
@@ -35,6 +35,15 @@ pub(crate) struct Patch {
     validation: FieldValidation,
     /// Duplicate and unknown fields of the patch itself; they are told together with those of its result.
     findings: Vec<String>,
+}
+
+/// What a patch is applied to.
+pub(crate) struct Target<'a> {
+    pub(crate) document: Value,
+    /// The object that the document is a copy of, if it is in the stored form.
+    pub(crate) stored: Option<&'a Map<String, Value>>,
+    /// The document with its managers, for a refusal to show.
+    pub(crate) whole: &'a dyn Fn() -> Value,
 }
 
 #[derive(Debug)]
@@ -65,7 +74,7 @@ pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result
         return presenter.respond(written.code(), written.stored());
     }
     // A kind that is only a name of old for another has that one's fields.
-    let schema = schema::for_gvk(&row.gvk()).or_else(|| schema::for_gvk(&row.resource.storage));
+    let schema = row.schema().or(row.storage_schema());
     let patch = Patch::read(call, schema.filter(|_| row.custom.is_none()), options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run);
     if let Change::Merge(change) = &patch.change
@@ -82,15 +91,26 @@ pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result
 /// The stored object with the patch applied in the served version.
 fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object) -> Result<Object, Status> {
     if let Some(custom) = &row.custom {
-        let mut object = patch.applied_to_custom(&old.to_value(), custom, call)?;
+        let mut object = patch.applied_to_custom(old, custom, call)?;
         check_path(call, row, &mut object)?;
         return decode::custom::check_kind(row, &object).map(|()| object);
     }
-    let mut served = old.clone();
-    to_served(row, &mut served);
+
+    let in_served_version = |mut object: Object| {
+        to_served(row, &mut object);
+        object.into_value()
+    };
+    let whole = || in_served_version(old.clone());
+    let mut current = old.clone();
+    if !patch.change.may_name_managers() {
+        // A result without managers keeps the stored ones.
+        current.replace_managers(None);
+    }
+
     let gvk = row.gvk();
-    let current = served.into_value();
-    let mut object = patch.applied_to(&current, schema::for_gvk(&gvk), call)?;
+    let stored = row.serves_stored_form().then(|| old.as_map());
+    let target = Target { document: in_served_version(current), stored, whole: &whole };
+    let mut object = patch.applied_to(target, row.schema(), call)?;
     if object.api_version().is_empty() && object.kind().is_empty() && !matches!(patch.change, Change::Strategic(..)) {
         // Upstream reads it as its internal type, in which it finds no name.
         object.set_name("");
@@ -101,16 +121,16 @@ fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object) -> Result<Object
         object.set_gvk(&gvk);
     }
     if object.api_version() != row.api_version || object.kind() != gvk.kind {
-        let found = object.gvk().map_err(|error| patch.change.unfit(&current, &error.to_string()))?;
+        let found = object.gvk().map_err(|error| patch.change.unfit(whole(), &error.to_string()))?;
         let why = decode::inconvertible(&found, &gvk).unwrap_or_else(|| {
             let (found, expected) = (found.group_version(), gvk.group_version());
             format!("the API version in the data ({found}) does not match the expected API version ({expected})")
         });
-        return Err(patch.change.unfit(&current, &why));
+        return Err(patch.change.unfit(whole(), &why));
     }
     check_path(call, row, &mut object)?;
     to_stored(row, &mut object);
-    (row.strategy.unconvertible)(&object).map_or(Ok(object), |why| Err(patch.change.unfit(&current, &why)))
+    (row.strategy.unconvertible)(&object).map_or(Ok(object), |why| Err(patch.change.unfit(whole(), &why)))
 }
 
 impl Patch {
@@ -152,31 +172,35 @@ impl Patch {
     /// The patched object, checked against `schema` as the request's field validation has it.
     pub(crate) fn applied_to(
         &self,
-        current: &Value,
+        Target { document, stored, whole }: Target<'_>,
         schema: Option<&'static Type>,
         call: &Call,
     ) -> Result<Object, Status> {
-        let unfit = |error: DecodeError| self.change.unfit(current, &self.change.wording(&error));
-        let value = self.change.apply(current).map_err(|error| refused(&error))?;
-        let checked = codec::json::check(value, schema, gathering(self.validation)).map_err(unfit)?;
-        self.tell(checked.warnings, current, call)?;
+        let unfit = |error: DecodeError| self.change.unfit(whole(), &self.change.wording(&error));
+        let value = self.change.apply(document).map_err(|error| refused(&error))?;
+        let validation = gathering(self.validation);
+        let checked =
+            codec::json::check_changed(value, stored.unwrap_or(&Map::new()), schema, validation).map_err(unfit)?;
+
+        self.tell(checked.warnings, whole, call)?;
         Object::from_value(checked.value).map_err(|error| Status::bad_request(error.to_string()))
     }
 
-    fn applied_to_custom(&self, current: &Value, custom: &Custom, call: &Call) -> Result<Object, Status> {
-        let unfit = |why: String| self.change.unfit(current, &why);
-        let value = self.change.apply(current).map_err(|error| refused(&error))?;
-        let value =
-            codec::json::check(value, None, FieldValidation::Ignore).map_err(|error| unfit(error.to_string()))?.value;
+    fn applied_to_custom(&self, old: &Object, custom: &Custom, call: &Call) -> Result<Object, Status> {
+        let unfit = |why: String| self.change.unfit(old.to_value(), &why);
+        let value = self.change.apply(old.to_value()).map_err(|error| refused(&error))?;
+        let checked = codec::json::check_changed(value, old.as_map(), None, FieldValidation::Ignore);
+        let value = checked.map_err(|error| unfit(error.to_string()))?.value;
+
         decode::custom::check_type_fields(&value).map_err(unfit)?;
         let (object, unknown) = custom.read(value).map_err(unfit)?;
-        self.tell(unknown, current, call).map(|()| object)
+        self.tell(unknown, &|| old.to_value(), call).map(|()| object)
     }
 
     /// Refuses for the findings of the patch and of its result, or warns of them.
-    fn tell(&self, of_result: Vec<String>, current: &Value, call: &Call) -> Result<(), Status> {
+    fn tell(&self, of_result: Vec<String>, whole: &dyn Fn() -> Value, call: &Call) -> Result<(), Status> {
         let findings: Vec<String> = self.findings.iter().cloned().chain(of_result).collect();
-        decode::tell(call, findings, self.validation).map_err(|error| self.change.unfit(current, &error.to_string()))
+        decode::tell(call, findings, self.validation).map_err(|error| self.change.unfit(whole(), &error.to_string()))
     }
 }
 
@@ -256,7 +280,7 @@ impl Change {
 
     /// The refusal of a patch that makes of `current` what is no object of the kind. As upstream's it names no object,
     /// and shows what was to be read.
-    fn unfit(&self, current: &Value, why: &str) -> Status {
+    fn unfit(&self, current: Value, why: &str) -> Status {
         let shown = match self {
             Self::Strategic(patch, _) => go_text(patch),
             Self::Json(_) | Self::Merge(_) => self.apply(current).map(|value| value.to_string()).unwrap_or_default(),
@@ -265,12 +289,20 @@ impl Change {
         Status::invalid(&GroupKind::new("", ""), "", &[error])
     }
 
-    fn apply(&self, current: &Value) -> Result<Value, PatchError> {
+    fn apply(&self, current: Value) -> Result<Value, PatchError> {
         match self {
-            Self::Json(patch) => json_patch::apply(current, patch),
-            Self::Merge(patch) => Ok(merge::apply(current, patch)),
-            Self::Strategic(patch, schema) => strategic::apply(current, patch, schema),
+            Self::Json(patch) => json_patch::apply(&current, patch),
+            Self::Merge(patch) => Ok(merge::merged(current, patch)),
+            Self::Strategic(patch, schema) => strategic::merged(current, patch, schema),
         }
+    }
+
+    /// A directive names its list in its key, as in `$setElementOrder/managedFields`.
+    fn may_name_managers(&self) -> bool {
+        let (Self::Merge(patch) | Self::Strategic(patch, _)) = self else { return true };
+        let metadata = patch.get("metadata").and_then(Value::as_object);
+
+        metadata.is_some_and(|metadata| metadata.keys().any(|name| name.ends_with(MANAGED_FIELDS)))
     }
 }
 

@@ -22,7 +22,7 @@ use quorate_api::name::GroupResource;
 use quorate_api::object::{Object, StringMap};
 use quorate_api::status::{Reason, Status};
 use quorate_api::time::Time;
-use quorate_api::{schema, validate};
+use quorate_api::validate;
 use quorate_apiserver_admission::quota::Charge;
 use quorate_apiserver_admission::{Operation, provide_namespace};
 use quorate_apiserver_pki::attributes::{Attributes, Decision};
@@ -394,7 +394,7 @@ impl<'a> Writer<'a> {
             }
             Part::Through(door) => (door.narrow)(&mut new, old),
         }
-        let mut new = self.canonical(new)?;
+        let mut new = self.canonical_over(new, Some(old))?;
         if part.counts_as_change() {
             metadata::bump_generation(&mut new, old, strategy.generation);
         }
@@ -573,12 +573,21 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(crate) fn canonical(&self, mut object: Object) -> Result<Object, Status> {
+    pub(crate) fn canonical(&self, object: Object) -> Result<Object, Status> {
+        self.canonical_over(object, None)
+    }
+
+    /// What `object` shares with the stored one is canonical already.
+    fn canonical_over(&self, mut object: Object, old: Option<&Object>) -> Result<Object, Status> {
         if self.row.custom.is_some() {
             return Custom::canonical(object);
         }
-        if let Some(schema) = schema::for_gvk(&self.row.resource.storage) {
-            object.canonicalize(schema).map_err(|error| Status::bad_request(error.to_string()))?;
+        if let Some(schema) = self.row.storage_schema() {
+            let made = match old {
+                Some(old) => object.canonicalize_changed(schema, old.as_map()),
+                None => object.canonicalize(schema),
+            };
+            made.map_err(|error| Status::bad_request(error.to_string()))?;
         }
         Ok(object)
     }

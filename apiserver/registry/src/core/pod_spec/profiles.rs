@@ -55,7 +55,9 @@ pub(super) fn validate(annotations: &At<'_>, spec: &At<'_>, errors: &mut Errors)
 
 /// Where there is both an annotation and a field, they say the same.
 pub(crate) fn match_fields(annotations: &At<'_>, spec: &At<'_>, errors: &mut Errors) {
-    if annotations.is_empty() {
+    let names_profile =
+        |key: &str| key == POD_SECCOMP || key.starts_with(SECCOMP_PREFIX) || key.starts_with(APP_ARMOR_PREFIX);
+    if !annotations.entries().any(|(key, _)| names_profile(key)) {
         return;
     }
     let about =

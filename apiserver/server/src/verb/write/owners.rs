@@ -1,5 +1,7 @@
 //! Who owns which field after a write: `metadata.managedFields`.
 
+use std::borrow::Cow;
+
 use quorate_api::object::{MANAGED_FIELDS, Object, managers_of};
 use quorate_api::ownership::{self, Given, Managed, Shape, Versions, Write};
 use quorate_api::status::Status;
@@ -37,32 +39,13 @@ impl Writer<'_> {
             self.call.warnings.add(warning);
         }
         if self.owners == Owners::AsGiven {
-            return self.canonical(new);
+            return self.canonical_over(new, old);
         }
-        // The canonical form knows no empty list, which here says something.
-        let given = new.metadata_mut().remove(MANAGED_FIELDS);
-        let mut new = self.canonical(new)?;
-        let before = old.and_then(managers_of);
-        let given = match given {
-            // What a subresource's writer says of managers does not count; who sends them back as they were says nothing.
-            given if !self.subresource.is_empty() || given.as_ref() == before => Given::Nothing,
-            given => match Given::read(given.as_ref()) {
-                Given::Managers(managed) => {
-                    let registry = self.call.server.registry();
-                    let versions = Served { registry: &registry, row: self.row, conversions: &self.call.conversions };
-                    Given::Managers(managed.reconciled(&versions))
-                }
-                given => given,
-            },
-        };
-        let field = after(&given, before, old.is_none(), |managed| self.changed_managers(&new, old, managed));
-        if let Some(field) = field {
-            new.put_managers(field);
-        }
-        Ok(new)
-    }
 
-    fn changed_managers(&self, new: &Object, old: Option<&Object>, managed: &dyn Fn() -> Managed) -> Option<Managed> {
+        // The canonical form knows no empty list, which here says something.
+        let given = new.replace_managers(None);
+        let mut new = self.canonical_over(new, old)?;
+
         let manager = self.call.manager();
         let registry = self.call.server.registry();
         let versions = Served { registry: &registry, row: self.row, conversions: &self.call.conversions };
@@ -73,32 +56,77 @@ impl Writer<'_> {
             time: Time::from_timestamp(self.call.now()),
             door: owned::door(self.row, self.subresource),
         };
-        let nothing;
-        if self.row.serves_stored_form() {
-            let old = match old {
-                Some(old) => old.as_map(),
-                None => {
-                    nothing = ownership::nothing(versions.shape(write.api_version)?);
-                    &nothing
-                }
-            };
-            return ownership::update(old, new.as_map(), managed, &write, &versions);
-        }
-        let old = match old {
-            Some(old) => served(self.row, old),
-            None => ownership::nothing(versions.shape(write.api_version)?),
+
+        // What a subresource's writer says of managers does not count; who sends them back as they were says nothing.
+        let given =
+            given.filter(|given| self.subresource.is_empty() && !old.is_some_and(|old| has_managers(old, given)));
+        let given = match Given::read(given.as_ref()) {
+            Given::Managers(managed) => Given::Managers(managed.reconciled(&versions)),
+            given => given,
         };
-        ownership::update(&old, &served(self.row, new), managed, &write, &versions)
+
+        // Validation reads only the tree, and only a client's own managers or a name beyond ASCII can fail it.
+        let before = old.map(Object::encoded_managers);
+        let stays_encoded = encodes_managers(self.row) && given == Given::Nothing && manager.is_ascii();
+        if stays_encoded && before.is_none_or(|before| before.is_some()) {
+            let live = live(old, &versions);
+            let managers = ownership::update_encoded(&live, new.as_map(), before.flatten(), &write, &versions);
+            new.replace_managers(managers);
+            return Ok(new);
+        }
+
+        let change = |managed: &dyn Fn() -> Managed| changed_managers(&new, old, managed, &write, &versions);
+        if let Some(field) = after(&given, old.and_then(managers_of), old.is_none(), change) {
+            new.put_managers(field);
+        }
+        Ok(new)
     }
 
     /// A later time is no change of its own: managers who own what they owned keep their times if nothing else differs.
     pub(super) fn keep_times(new: &mut Object, old: &Object) {
+        let both = new.encoded_managers().zip(old.encoded_managers());
+        if both.is_some_and(|(now, before)| now.json() == before.json()) || !same_but_for_managers(new, old) {
+            return;
+        }
+
         let (Some(now), Some(before)) = (managers_of(new), managers_of(old)) else { return };
-        if now != before && same_but_for_times(now, before) && same_but_for_managers(new, old) {
+        if now != before && same_but_for_times(now, before) {
             let before = before.clone();
             new.put_managers(before);
         }
     }
+}
+
+/// Whether writes through this row carry the managers as JSON beside the tree. Conversions and the schemas of custom
+/// resources need the whole object.
+pub(crate) fn encodes_managers(row: &Row) -> bool {
+    row.custom.is_none() && row.serves_stored_form()
+}
+
+fn has_managers(object: &Object, managers: &Value) -> bool {
+    match object.encoded_managers() {
+        Some(own) => serde_json::to_string(managers).is_ok_and(|json| json == own.json()),
+        None => managers_of(object) == Some(managers),
+    }
+}
+
+/// What a write is compared with, in the version of its request.
+fn live<'a>(old: Option<&'a Object>, versions: &Served<'_>) -> Cow<'a, Map<String, Value>> {
+    match old {
+        Some(old) if versions.row.serves_stored_form() => Cow::Borrowed(old.as_map()),
+        Some(old) => Cow::Owned(served(versions.row, old)),
+        None => Cow::Owned(versions.shape(&versions.row.api_version).map(ownership::nothing).unwrap_or_default()),
+    }
+}
+
+fn changed_managers(
+    new: &Object,
+    old: Option<&Object>,
+    managed: &dyn Fn() -> Managed,
+    write: &Write<'_>,
+    versions: &Served<'_>,
+) -> Option<Managed> {
+    ownership::update(&live(old, versions), &live(Some(new), versions), managed, write, versions)
 }
 
 /// The managers after a write, from what its author says of them, what they were before, and what the change makes of
@@ -145,20 +173,21 @@ fn same_but_for_managers(new: &Object, old: &Object) -> bool {
 }
 
 fn same_beside(one: Option<&Map<String, Value>>, other: Option<&Map<String, Value>>, left_out: &[&str]) -> bool {
-    beside(one, left_out).eq(beside(other, left_out))
+    // The status sorts last, and differs most often.
+    beside(one, left_out).rev().eq(beside(other, left_out).rev())
 }
 
 fn beside<'a>(
     map: Option<&'a Map<String, Value>>,
     left_out: &'a [&str],
-) -> impl Iterator<Item = (&'a String, &'a Value)> {
+) -> impl DoubleEndedIterator<Item = (&'a String, &'a Value)> {
     map.into_iter().flatten().filter(|(name, _)| !left_out.contains(&name.as_str()))
 }
 
 /// The object without its managers in the served version's canonical form.
 pub(crate) fn served(row: &Row, object: &Object) -> Map<String, Value> {
     let mut object = object.clone();
-    object.metadata_mut().remove(MANAGED_FIELDS);
+    object.replace_managers(None);
     to_served(row, &mut object);
     canonical(row, object.into_map())
 }

@@ -84,7 +84,8 @@ impl Writer<'_> {
         else {
             return Ok(None);
         };
-        let old = self.at_this_level(&stored).await?;
+        let mut old = self.at_this_level(&stored).await?;
+        old.decode_managers();
         let Some(mut new) = renewed(&old, asked, manager, Time::from_timestamp(self.call.now())) else {
             return Ok(None);
         };

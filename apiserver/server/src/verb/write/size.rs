@@ -6,7 +6,7 @@
 use std::io;
 
 use quorate_api::codec::MAX_BODY_BYTES;
-use quorate_api::object::{Object, managers_of};
+use quorate_api::object::Object;
 use quorate_api::status::Status;
 
 use super::{Part, Writer};
@@ -22,7 +22,7 @@ const MANAGER_WEIGHT: usize = 64 << 10;
 impl Writer<'_> {
     /// Charges what `new` has grown to, and refuses it if it is beyond a limit.
     pub(super) fn check_size(&self, part: Part, new: &Object, old: Option<&Object>) -> Result<(), Status> {
-        let (memory, tree) = (&self.call.memory, weight::of_map(new.as_map()));
+        let (memory, tree) = (&self.call.memory, weight::of_object(new));
         let is_bookkeeping = old.is_some() && self.is_bookkeeping();
         if tree > MAX_BODY_BYTES / ESCAPE_RATIO {
             let measure = if matches!(part, Part::Status) { status_bytes } else { object_bytes };
@@ -36,7 +36,7 @@ impl Writer<'_> {
             }
         }
         let was_as_heavy = |old: &Object| {
-            let before = weight::of_map(old.as_map());
+            let before = weight::of_object(old);
             (before > memory.largest_tree() || matches!(part, Part::Status)) && tree <= before + MANAGER_WEIGHT
         };
         let is_exempt = || is_bookkeeping || memory.is_administrator() || old.is_some_and(was_as_heavy);
@@ -54,7 +54,8 @@ impl Writer<'_> {
 
 /// Managers do not count: the server adds them, and drops them where the store has no room for them.
 fn object_bytes(object: &Object) -> usize {
-    let managers = managers_of(object).map_or(0, |managers| json_bytes(managers) + r#""managedFields":,"#.len());
+    let managers =
+        object.get("/metadata/managedFields").map_or(0, |managers| json_bytes(managers) + r#""managedFields":,"#.len());
     json_bytes(object.as_map()).saturating_sub(managers)
 }
 

@@ -1,14 +1,14 @@
 //! Between the stored form of an object and the one that a write works on.
 
 use bytes::Bytes;
-use quorate_api::object::{MANAGED_FIELDS, Object, managers_of};
+use quorate_api::object::{Object, managers_of};
 use quorate_api::status::Status;
 use quorate_apiserver_registry::custom::Custom;
 use quorate_apiserver_registry::custom::catalog::{GROUP, PLURAL};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::MAX_TRANSACTION_BYTES;
 
-use super::owners::Owners;
+use super::owners::{Owners, encodes_managers};
 use super::{Refused, Writer, open};
 use crate::convert_on_read;
 use crate::memory::weight::COPIES;
@@ -21,7 +21,10 @@ impl Writer<'_> {
     /// With today's defaults and form, so that an update is not taken to change them.
     pub(crate) async fn at_this_level(&self, stored: &Stored) -> Result<Object, Refused> {
         self.call.memory.will_open(stored, COPIES).await.map_err(Refused::ByNewestState)?;
-        Ok(convert_on_read::one(&self.call.server, self.row, stored.clone()).await?.object().map_err(stored_status)?)
+        let stored = convert_on_read::one(&self.call.server, self.row, stored.clone()).await?;
+        let object = if encodes_managers(self.row) { stored.object_with_encoded_managers() } else { stored.object() };
+
+        Ok(object.map_err(stored_status)?)
     }
 
     /// What a write is answered with.
@@ -51,7 +54,7 @@ impl Writer<'_> {
             return whole;
         }
         let mut unmanaged = object.clone();
-        unmanaged.metadata_mut().remove(MANAGED_FIELDS);
+        unmanaged.replace_managers(None);
         record(&unmanaged)
     }
 

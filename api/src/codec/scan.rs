@@ -1,10 +1,11 @@
-//! Finds a member of an object in canonical JSON without parsing it.
+//! Finds the parts of canonical JSON without parsing it. The text has no white space, and is trusted to be JSON: any
+//! other gives `None` or parts without meaning, never a panic.
 
 use std::ops::Range;
 
 /// Where `"key":VALUE` stands among the members of the object that `json` begins with, with the comma or brace behind it.
 /// The object may be cut off after any member.
-pub(super) fn find(json: &[u8], key: &str) -> Option<Range<usize>> {
+pub fn find(json: &[u8], key: &str) -> Option<Range<usize>> {
     let mut start = 1;
     loop {
         let member = json.get(start..)?;
@@ -17,30 +18,31 @@ pub(super) fn find(json: &[u8], key: &str) -> Option<Range<usize>> {
 }
 
 /// The same for the last member, if it is `key` with a text; found without a walk over the others.
-pub(super) fn last_text(json: &[u8], key: &str) -> Option<Range<usize>> {
+pub fn last_text(json: &[u8], key: &str) -> Option<Range<usize>> {
     let text = json.get(..json.len().checked_sub(1)?)?.strip_suffix(b"\"")?;
     let opening = text.iter().rposition(|byte| *byte == b'"')?;
     let before = text[..opening].strip_suffix(b"\":")?.strip_suffix(key.as_bytes())?.strip_suffix(b",\"")?;
     Some(before.len() + 1..json.len())
 }
 
-fn length(member: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (0, 0_usize);
+/// The length of the first member or item in `json`, with the comma or the closing bracket behind it.
+pub(crate) fn length(json: &[u8]) -> Option<usize> {
+    let mut bytes = json.iter();
+    let mut depth = 0_usize;
     loop {
-        match member.get(at)? {
+        match bytes.next()? {
             b'"' => loop {
-                at += 1 + member.get(at + 1..)?.iter().position(|byte| matches!(byte, b'"' | b'\\'))?;
-                if member[at] == b'"' {
-                    break;
+                match bytes.next()? {
+                    b'"' => break,
+                    b'\\' => drop(bytes.next()),
+                    _ => {}
                 }
-                at += 1;
             },
-            b',' | b'}' if depth == 0 => return Some(at + 1),
+            b',' | b'}' | b']' if depth == 0 => return Some(json.len() - bytes.len()),
             b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth = depth.checked_sub(1)?,
+            b'}' | b']' => depth -= 1,
             _ => {}
         }
-        at += 1;
     }
 }
 
