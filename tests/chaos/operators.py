@@ -74,6 +74,10 @@ steps:
 - staleReads: {}
   during: [{patch: database/orders, with: {spec: {replicas: 3}}}]
 - {expect: pvc/orders-data-2, deletedAtMost: 2}
+- {patch: database/orders, with: {spec: {replicas: 2}}}
+- {expect: pvc, count: 2}
+- stallWatches: {for: 10s}
+  during: [{patch: database/orders, with: {spec: {replicas: 3}}}, {patch: pvc/orders-data-2, with: {metadata: {labels: {late: "yes"}}}}]
 """
 CHART = """
 apiVersion: v1

@@ -261,6 +261,10 @@ impl Operator {
         })
     }
 
+    pub(crate) fn has_fault(&self) -> bool {
+        self.proxy.traffic.lock().injection.is_some()
+    }
+
     pub(crate) fn take_writes(&self) -> Vec<Write> {
         std::mem::take(&mut self.proxy.traffic.lock().writes)
     }

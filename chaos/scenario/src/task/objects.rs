@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::poll;
 use crate::api::{Api, Failure, tolerate};
+use crate::operator::Operator;
 use crate::pattern::{mismatch, name_matches};
 use crate::spec::task::{Expected, Selection};
 use crate::trace::{ObjectName, resource_name};
@@ -42,7 +43,7 @@ impl<'a> Objects<'a> {
     }
 
     pub(super) fn patch(&self, patch: &Value) -> Result<String> {
-        let objects = self.at_least_one()?;
+        let objects = self.targets()?;
         for object in &objects {
             self.write(&Request::merge_patch(&self.path(object), patch).query("fieldValidation", "Strict"))??;
         }
@@ -51,7 +52,7 @@ impl<'a> Objects<'a> {
     }
 
     pub(super) fn delete(&self) -> Result<String> {
-        let objects = self.at_least_one()?;
+        let objects = self.targets()?;
         for object in &objects {
             tolerate(
                 404,
@@ -104,6 +105,15 @@ impl<'a> Objects<'a> {
         let mut objects = self.world.apis[0].list(&self.resource.collection(self.namespace), &self.selection.labels)?;
         objects.retain(|object| name_matches(&self.selection.name, name(object)));
         Ok(objects)
+    }
+
+    /// A fault can delay the operator that makes them, so during one they are awaited.
+    fn targets(&self) -> Result<Vec<Value>> {
+        if self.world.operator.is_some_and(Operator::has_fault) {
+            return poll(self.world, "the selected objects", self.timeout, || self.at_least_one());
+        }
+
+        self.at_least_one()
     }
 
     fn at_least_one(&self) -> Result<Vec<Value>> {
