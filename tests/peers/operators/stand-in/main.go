@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 	"sigs.k8s.io/controller-runtime/pkg/envtest"
+	logf "sigs.k8s.io/controller-runtime/pkg/log"
 )
 
 const (
@@ -25,6 +26,9 @@ const (
 )
 
 func main() {
+	// Without a logger, controller-runtime prints a stack trace after 30 s.
+	logf.SetLogger(logf.Log.WithSink(logf.NullLogSink{}))
+
 	if os.Args[1] == "check" {
 		check(context.Background(), os.Args[2])
 	} else {
