@@ -31,7 +31,7 @@ define steps
 $(call cargo,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/$@.json
 QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/$@.json $(2)
 endef
-PEER_TIERS = vet peer-servers peer-clients peer-envtest peer-node peer-metallb peer-federation
+PEER_TIERS = vet peer-servers peer-clients peer-envtest peer-explore peer-node peer-metallb peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
   test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long scenarios-operators power-cuts zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
@@ -296,6 +296,9 @@ peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manage
 
 peer-envtest: root build ## Of these: controller-runtime's client and cache suites on `quorate envtest`, and its start beside upstream's
 	tests/peers/operators/stand-in/run $(BUILT)/quorate "$$(tests/peers/build kube-apiserver etcd)"
+
+peer-explore: root build ## Of these: `quorate-chaos explore` on JobSet and cert-manager, for BUDGET=10m each (needs Helm)
+	tests/peers/operators/explore/run $(BUILT)/quorate-chaos "$$(tests/peers/operators/build)" "$$(tests/peers/cert-manager/build)" $(TARGET)/explore
 
 peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd; Prometheus; other CNI plugins, kube-proxy and containerd 2; devices
 	tests/node/run settings $(BUILT)/quorate

@@ -36,11 +36,15 @@ func runController(ctx context.Context, flags *pflag.FlagSet) error {
 	flags.StringVar(&options.ClusterResourceNamespace, "cluster-resource-namespace", "kube-system", "namespace of ClusterIssuers' Secrets")
 	flags.StringVar(&options.HTTP01SolverImage, "acme-http01-solver-image", "", "image of ACME's solver")
 	flags.IntVar(&options.MaxConcurrentChallenges, "max-concurrent-challenges", 60, "ACME challenges at once")
+	flags.StringVar(&options.Kubeconfig, "kubeconfig", "", "outside a pod, the same file as $KUBECONFIG")
+	listen := defaultListeners
+	flags.StringVar(&listen.metrics, "metrics-listen-address", listen.metrics, "address of the metrics")
+	flags.StringVar(&listen.health, "internal-healthz-listen-address", listen.health, "address of the liveness probe")
 	namespace := flags.String("leader-election-namespace", "kube-system", "namespace of the Lease")
 	if err := parse(flags); err != nil {
 		return err
 	}
-	elected, err := newManager(*namespace, "cert-manager-controller")
+	elected, err := newManager(*namespace, "cert-manager-controller", listen)
 	if err != nil {
 		return err
 	}

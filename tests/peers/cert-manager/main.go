@@ -1,7 +1,7 @@
 // Command cert-manager runs one of cert-manager's four programs: controller, webhook, cainjector or startupapicheck.
 //
 // Upstream's main packages are modules that the Go module proxy does not serve. These call the same libraries, and take the
-// flags that the chart passes by default. Of the issuers, only SelfSigned and CA are linked.
+// flags that the chart passes by default, and those that a local controller needs. Of the issuers, only SelfSigned and CA are linked.
 package main
 
 import (
@@ -61,8 +61,13 @@ func parse(flags *pflag.FlagSet) error {
 	return logs.ValidateAndApply(logging)
 }
 
+// listeners are a manager's addresses; "0" switches one off.
+type listeners struct{ metrics, health string }
+
+var defaultListeners = listeners{metrics: ":9402", health: ":9403"}
+
 // newManager returns a manager that holds a Lease of the name that the chart's Role allows.
-func newManager(namespace, lease string) (ctrl.Manager, error) {
+func newManager(namespace, lease string, listen listeners) (ctrl.Manager, error) {
 	scheme := runtime.NewScheme()
 	kinds := runtime.NewSchemeBuilder(kubernetes.AddToScheme, certmanager.AddToScheme, apiextensions.AddToScheme, apiregistration.AddToScheme)
 	if err := kinds.AddToScheme(scheme); err != nil {
@@ -74,8 +79,8 @@ func newManager(namespace, lease string) (ctrl.Manager, error) {
 		LeaderElectionNamespace:       namespace,
 		LeaderElectionID:              lease,
 		LeaderElectionReleaseOnCancel: true,
-		Metrics:                       metrics.Options{BindAddress: ":9402"},
-		HealthProbeBindAddress:        ":9403",
+		Metrics:                       metrics.Options{BindAddress: listen.metrics},
+		HealthProbeBindAddress:        listen.health,
 		LivenessEndpointName:          "/livez",
 	})
 	if err != nil {
@@ -108,7 +113,7 @@ func runInjector(ctx context.Context, flags *pflag.FlagSet) error {
 	if err := parse(flags); err != nil {
 		return err
 	}
-	manager, err := newManager(*namespace, "cert-manager-cainjector-leader-election")
+	manager, err := newManager(*namespace, "cert-manager-cainjector-leader-election", defaultListeners)
 	if err != nil {
 		return err
 	}
