@@ -205,7 +205,13 @@ impl ExploreFlags {
         }
         let mut stems = BTreeSet::new();
         for finding in in_parallel(jobs, &findings, |_, finding| search.shrink(finding))? {
-            let file = self.out.join(format!("{}.yaml", file_stem(&finding.title, &mut stems)));
+            // An earlier finding may have become somebody's regression test.
+            let file = loop {
+                let file = self.out.join(format!("{}.yaml", file_stem(&finding.title, &mut stems)));
+                if file.symlink_metadata().is_err() {
+                    break file;
+                }
+            };
             if let Err(error) = self.write(input, search.runner.tasks, &finding, &file) {
                 outcome.errors.push(format!("cannot write {}: {error:#}", file.display()));
             }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use quorate_lab::await_until::await_until;
 use quorate_lab::port::free_port;
@@ -75,10 +75,25 @@ impl ProcessGroup {
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
+        // `timeout` and shells with job control put their children into another group.
+        let strays = if self.leader.is_running() { descendants(self.leader.id()) } else { Vec::new() };
         let _gone_already = killpg(Pid::from_raw(self.watchdog.id().cast_signed()), Signal::SIGKILL);
+        for pid in strays {
+            let _gone_already = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
+        }
+
         let _reaped = self.leader.kill();
         let _reaped = self.watchdog.wait();
     }
+}
+
+fn descendants(pid: u32) -> Vec<u32> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let listed: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
+
+    let children = listed.split_whitespace().filter_map(|child| child.parse::<u32>().ok());
+    children.flat_map(|child| std::iter::once(child).chain(descendants(child))).collect()
 }
 
 /// Whether a thread of the process or of a descendant is running, or waiting for a CPU or a disk.

@@ -2,6 +2,9 @@
 
 use serde_json::{Value, json};
 
+/// The only key of a pattern for the number of a list's items.
+pub(crate) const LENGTH: &str = "$length";
+
 /// `pattern` is a name, or a prefix followed by `*`.
 pub(crate) fn name_matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
@@ -22,6 +25,11 @@ pub(crate) struct Mismatch {
 pub(crate) fn mismatch(pattern: &Value, value: &Value) -> Option<Mismatch> {
     let found = |detail, pattern| Mismatch { path: String::new(), detail, pattern };
     let is_match = match (pattern, value) {
+        (Value::Object(fields), Value::Array(_) | Value::Null) if fields.len() == 1 && fields.contains_key(LENGTH) => {
+            let length = value.as_array().map_or(0, Vec::len);
+            let detail = format!("has {length} items, expected {}", fields[LENGTH]);
+            return (fields[LENGTH] != length).then(|| found(detail, pattern.clone()));
+        }
         (Value::Object(fields), _) if !fields.is_empty() => {
             return fields.iter().find_map(|(key, pattern)| {
                 let Mismatch { path, detail, pattern } = mismatch(pattern, &value[key])?;
@@ -56,6 +64,8 @@ mod tests {
             (json!({"n": 3, "other": null, "none": []}), ""),
             (json!({"list": [{"type": "B", "status": true}, {"type": "A"}]}), ""),
             (json!({"list": [{"status": true, "type": "A"}]}), r#".list has no item {"status":true,"type":"A"}"#),
+            (json!({"list": {"$length": 2}, "none": {"$length": 0}}), ""),
+            (json!({"list": {"$length": 1}}), ".list has 2 items, expected 1"),
             (json!({"n": null}), ".n is 3, expected absent"),
             (json!({"status": {}}), ".status is absent, expected {}"),
             (json!({"status": {"n": 0}}), ".status.n is absent, expected 0"),

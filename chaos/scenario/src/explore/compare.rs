@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use quorate_reflector::client::text;
 use serde_json::{Map, Value, json};
 
-use crate::pattern::{mismatch, name_matches};
+use crate::pattern::{LENGTH, mismatch, name_matches};
 use crate::trace::{ObjectName, State};
 
 /// These depend on the number and order of writes, so two clean runs can agree on them by chance.
@@ -157,8 +157,28 @@ fn compare_fields(group: &ObjectName, members: &[Vec<&Value>; 3], ignored: &[&st
         pattern["metadata"]["deletionTimestamp"] = Value::Null;
     }
 
-    let found = mismatch(&pattern, faulted)?;
+    let found =
+        mismatch(&pattern, faulted).or_else(|| mismatch(&lengths([first, second, faulted], "", ignored)?, faulted))?;
     Some(difference("changed", group, format!("{} {}", found.path, found.detail), &format!("has: {}", found.pattern)))
+}
+
+/// A pattern for the lengths of the faulted value's lists, where the clean values agree on them. Matching items one by one
+/// misses those that a fault adds or doubles.
+fn lengths(values: [&Value; 3], path: &str, ignored: &[&str]) -> Option<Value> {
+    let [first, second, faulted] = values;
+    let length = |value: &Value| value.as_array().map_or(0, Vec::len);
+
+    match faulted {
+        _ if ignored.contains(&path.trim_start_matches('.')) => None,
+        Value::Object(fields) => {
+            let stable = fields.keys().filter(|key| !VOLATILE_FIELDS.contains(&key.as_str()));
+            let below = |key: &String| lengths(values.map(|value| &value[key]), &format!("{path}.{key}"), ignored);
+            let lists: Map<_, _> = stable.filter_map(|key| Some((key.clone(), below(key)?))).collect();
+            (!lists.is_empty()).then_some(Value::Object(lists))
+        }
+        Value::Array(_) if length(first) == length(second) => Some(json!({LENGTH: length(first)})),
+        _ => None,
+    }
 }
 
 /// A pattern that both values match, without times, addresses and ignored fields.

@@ -84,6 +84,23 @@ fn fields_are_compared_unless_they_vary_or_are_ignored() {
 }
 
 #[test]
+fn items_that_a_fault_adds_to_a_list_are_reported() {
+    let with = |finalizers: Value| state_of(vec![json!({"metadata": {"name": "a", "finalizers": finalizers}})]);
+
+    for (lists, expected) in [
+        ([json!(["x"]), json!(["x"]), json!(["x", "x"])], ".metadata.finalizers has 2 items, expected 1"),
+        ([Value::Null, Value::Null, json!(["x"])], ".metadata.finalizers has 1 items, expected 0"),
+        ([json!(["x"]), json!(["x", "y"]), json!(["x", "y", "z"])], ""),
+    ] {
+        let runs = lists.map(with);
+        let found = compare::differences([&runs[0], &runs[1]], &runs[2], &[]);
+
+        assert_eq!(found.into_iter().map(|it| it.detail).collect::<String>(), expected);
+        assert_eq!(titles(&runs, &["secrets:metadata.finalizers".to_owned()]), "");
+    }
+}
+
+#[test]
 fn every_trial_is_a_scenario_with_the_users_steps() {
     let scenario = spec::read(SCENARIO, "test").unwrap();
     let tasks = explorable(&scenario, SCENARIO).unwrap();

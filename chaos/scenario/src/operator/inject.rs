@@ -108,8 +108,13 @@ fn serve_stale(world: &World<'_>, operator: &Operator, fault: &ApiFault) -> Resu
     }
 
     operator.restart(world)?;
-    operator.wait(world, world.scenario.settle_timeout, || operator.proxy.traffic.lock().awaited_watches.is_empty())?;
-    operator.await_quiet(world, fault.limit.unwrap_or(DEFAULT_STALE_LIMIT)).map(drop)
+
+    // An operator that keeps exiting is a result of the fault, which the settling after it reports.
+    let is_watching = || operator.proxy.traffic.lock().awaited_watches.is_empty();
+    let _has_exited = operator
+        .wait(world, world.scenario.settle_timeout, is_watching)
+        .and_then(|_| operator.await_quiet(world, fault.limit.unwrap_or(DEFAULT_STALE_LIMIT)));
+    Ok(())
 }
 
 /// Disarms the fault, and returns its evidence.
