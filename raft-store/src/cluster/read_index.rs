@@ -34,7 +34,8 @@ pub(crate) struct ReadIndexer {
     receiver: Arc<Mutex<Option<mpsc::Receiver<Waiting>>>>,
     metrics: Arc<Metrics>,
     elections: Arc<Elections>,
-    /// Set before this process first changes the membership, because openraft's metrics show a change only later.
+    /// Set before this process first changes the membership, because openraft's metrics show a change only later; and by a
+    /// round that saw other members, one of which may remove the rest and answer writes that are not yet applied here.
     may_have_peers: Arc<AtomicBool>,
     clock: Clock,
 }
@@ -56,6 +57,10 @@ impl ReadIndexer {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.current_leader == Some(own) && metrics.membership_config.nodes().map(|(id, _)| *id).eq([own])
+    }
+
+    fn has_peers(&self) -> bool {
+        self.raft.server_metrics().borrow_watched().membership_config.nodes().nth(1).is_some()
     }
 
     /// Ends [`ReadIndexer::is_alone`] until the next start.
@@ -91,7 +96,11 @@ impl ReadIndexer {
             }
             let started = leader.clock().now();
             self.elections.progress.reads.begin();
+            let had_peers = self.has_peers();
             let index = self.round(&leader).await;
+            if had_peers || self.has_peers() || (index.is_some() && !leader.is_self()) {
+                self.expect_peers();
+            }
             if index.is_some() {
                 self.elections.progress.reads.complete();
             }
