@@ -66,14 +66,14 @@ impl Managed {
 /// The managers that the write can change, and the entries of the others.
 fn split<'a>(json: &'a str, difference: &Difference, write: &Write<'_>) -> Option<(Managed, Vec<Entry<'a>>)> {
     let entries = entries(json)?;
-    let may_be_capped = entries.len() >= MAX_UPDATE_MANAGERS;
+    let concerns_all = entries.len() >= MAX_UPDATE_MANAGERS || repeats_a_manager(&entries);
     let writer = Manager::new(write.manager, Operation::Update, write.api_version, write.subresource);
 
     let mut decoded = Managed::default();
     let mut copied = Vec::new();
     for entry in entries {
         // The difference in another version has other paths, and a manager that owns nothing is dropped.
-        let is_concerned = may_be_capped
+        let is_concerned = concerns_all
             || entry.api_version != write.api_version
             || entry.fields == "{}"
             || (entry.operation == Operation::Update
@@ -92,6 +92,14 @@ fn split<'a>(json: &'a str, difference: &Difference, write: &Write<'_>) -> Optio
     }
 
     Some((decoded, copied))
+}
+
+/// A webhook can add such an entry. Decoding keeps the last one.
+fn repeats_a_manager(entries: &[Entry<'_>]) -> bool {
+    let is_same = |one: &Entry<'_>, other: &Entry<'_>| {
+        (&one.manager, one.operation, &one.subresource) == (&other.manager, other.operation, &other.subresource)
+    };
+    entries.iter().enumerate().any(|(index, one)| entries[..index].iter().any(|other| is_same(one, other)))
 }
 
 /// `None` where [`Managed::read`] would fail for more than the fields.

@@ -111,6 +111,18 @@ fn what_is_owned_too_deep_is_cut_at_the_same_step() {
 }
 
 #[test]
+fn a_manager_that_stands_twice_becomes_one() {
+    let mut story = Story::config_map();
+    story.update("twice", json!({"data": {"a": "1"}}));
+    let entry = story.managed.write().unwrap()[0].take();
+    let before = EncodedManagers::new(json!([entry, entry]).to_string());
+
+    let new = fields(story.typed(json!({"data": {"a": "1"}, "immutable": true}), "v1"));
+    let after = update_encoded(&story.live, &new, Some(&before), &story.write("other", "v1"), &story.kind).unwrap();
+    assert_eq!(after.tree().as_array().unwrap().len(), 2);
+}
+
+#[test]
 fn managers_that_cannot_be_read_are_dropped() {
     let story = Story::config_map();
     let new = fields(story.typed(json!({"data": {"a": "1"}}), "v1"));

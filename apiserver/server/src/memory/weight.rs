@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
-use quorate_api::object::{EncodedManagers, Object};
+use quorate_api::object::Object;
 use serde_json::{Map, Value};
 
 /// A map with a field is a B-tree node of eleven slots. An empty one in a list counts too: defaulting gives it fields.
@@ -56,11 +56,15 @@ pub(crate) fn of_json(json: &[u8]) -> usize {
 
 /// Encoded managers count as the tree that a reader may make of them.
 pub(crate) fn of_object(object: &Object) -> usize {
-    let managers = object.encoded_managers().map_or("", EncodedManagers::json);
-    let managers =
-        if managers.len() < LARGE_BYTES { managers.len() * MANAGERS_RATIO } else { of_json(managers.as_bytes()) };
+    of_map(object.as_map()) + object.encoded_managers().map_or(0, |managers| of_value(managers.tree()))
+}
 
-    of_map(object.as_map()) + managers
+/// The same, without decoding short managers.
+pub(crate) fn estimate(object: &Object) -> usize {
+    match object.encoded_managers().map(|managers| managers.json().len()) {
+        Some(bytes) if bytes < LARGE_BYTES => of_map(object.as_map()) + bytes * MANAGERS_RATIO,
+        _ => of_object(object),
+    }
 }
 
 pub(crate) fn of_value(value: &Value) -> usize {

@@ -22,7 +22,7 @@ fn graph() -> NodeGraph {
         },
     });
     let (node, references) = references::read(pod.to_string().as_bytes()).unwrap().unwrap();
-    graph.pods.write().set("a/p", Some(Bound { node: node.into(), references: references.into() }));
+    graph.pods.write().set("a/p", Some(Bound { node: node.into(), references: references.into(), fingerprint: None }));
     graph
 }
 

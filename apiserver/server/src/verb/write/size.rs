@@ -22,7 +22,11 @@ const MANAGER_WEIGHT: usize = 64 << 10;
 impl Writer<'_> {
     /// Charges what `new` has grown to, and refuses it if it is beyond a limit.
     pub(super) fn check_size(&self, part: Part, new: &Object, old: Option<&Object>) -> Result<(), Status> {
-        let (memory, tree) = (&self.call.memory, weight::of_object(new));
+        let memory = &self.call.memory;
+        // A refusal compares with the old object, whose managers may have the other form.
+        let estimate = weight::estimate(new);
+        let tree = if estimate > memory.largest_tree() { weight::of_object(new) } else { estimate };
+
         let is_bookkeeping = old.is_some() && self.is_bookkeeping();
         if tree > MAX_BODY_BYTES / ESCAPE_RATIO {
             let measure = if matches!(part, Part::Status) { status_bytes } else { object_bytes };
