@@ -34,7 +34,7 @@ endef
 PEER_TIERS = vet peer-servers peer-clients peer-envtest peer-explore peer-node peer-metallb peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
   test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long scenarios-operators power-cuts zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
-BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
+BENCHMARKS = cost bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
@@ -329,6 +329,9 @@ e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; w
 	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
 
 ##@ Benchmarks
+
+cost: setup-build ## Instructions, allocations, store reads and bytes written for each kind of request; COMMIT=ID counts an earlier one (needs valgrind)
+	@bench/cost/run $(COMMIT)
 
 bench: root tools ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
 	CARGO="$(CARGO)" bench/run $(if $(PEER),--peer)
