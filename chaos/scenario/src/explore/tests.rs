@@ -89,7 +89,7 @@ fn items_that_a_fault_adds_to_a_list_are_reported() {
 
     for (lists, expected) in [
         ([json!(["x"]), json!(["x"]), json!(["x", "x"])], ".metadata.finalizers has 2 items, expected 1"),
-        ([Value::Null, Value::Null, json!(["x"])], ".metadata.finalizers has 1 items, expected 0"),
+        ([json!([]), json!([]), json!(["x"])], ".metadata.finalizers has 1 items, expected 0"),
         ([json!(["x"]), json!(["x", "y"]), json!(["x", "y", "z"])], ""),
     ] {
         let runs = lists.map(with);
