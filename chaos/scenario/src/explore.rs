@@ -205,7 +205,7 @@ impl ExploreFlags {
         }
         let mut stems = BTreeSet::new();
         for finding in in_parallel(jobs, &findings, |_, finding| search.shrink(finding))? {
-            // An earlier finding may have become somebody's regression test.
+            // The user may keep an earlier finding as a regression test.
             let file = loop {
                 let file = self.out.join(format!("{}.yaml", file_stem(&finding.title, &mut stems)));
                 if file.symlink_metadata().is_err() {
