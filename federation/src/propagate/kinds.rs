@@ -18,6 +18,7 @@ pub(super) const SERVICE: &str = "service";
 pub(super) const CLAIM: &str = "persistentvolumeclaim";
 pub(super) const EXPORT: &str = "serviceexport.multicluster.x-k8s.io";
 pub(super) const BUDGET: &str = "poddisruptionbudget.policy";
+pub(super) const JOB: &str = "job.batch";
 pub(super) const CRON_JOB: &str = "cronjob.batch";
 pub(super) const QUOTA: &str = "resourcequota";
 pub(super) const AUTOSCALER: &str = "horizontalpodautoscaler.autoscaling";

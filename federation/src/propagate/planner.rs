@@ -6,11 +6,11 @@
 
 mod accounts;
 mod autoscalers;
-mod cron_jobs;
 mod data;
 mod dependents;
 mod existing;
 mod health;
+mod jobs;
 mod leftover;
 mod loads;
 mod members;
@@ -130,7 +130,7 @@ struct Index {
     needed: BTreeMap<Arc<str>, BTreeMap<String, Arc<str>>>,
     released: BTreeMap<ObjectKey, releases::Released>,
     skipped_webhooks: Vec<Skipped>,
-    /// The CronJobs that are changing clusters.
+    /// The Jobs and CronJobs that are changing clusters.
     handovers: BTreeSet<ObjectKey>,
 }
 

@@ -1,9 +1,9 @@
 mod applications;
-mod cron_jobs;
 mod evidence;
 mod existing;
 mod fit;
 mod grants;
+mod jobs;
 mod lab;
 mod late_writes;
 mod operating;
@@ -36,7 +36,7 @@ fn with(mut spec: Value, field: &str, value: Value) -> Value {
 fn create(server: &Server, kind: &str, name: &str, spec: Value) {
     let api_version = match kind {
         "Deployment" | "StatefulSet" => "apps/v1",
-        "CronJob" => "batch/v1",
+        "CronJob" | "Job" => "batch/v1",
         "Database" => "example.com/v1",
         _ => "v1",
     };

@@ -25,7 +25,7 @@ pub(super) struct Wanted {
     pub untouched: BTreeSet<String>,
     /// The clusters that keep the copy of a deleted template until no rollback can need it.
     pub deferred: BTreeSet<String>,
-    /// A CronJob that runs in its new cluster, so that its old copies wait for no move.
+    /// A Job or CronJob that runs in its new cluster, so that its old copies wait for no move.
     pub is_handed_over: bool,
 }
 

@@ -1,6 +1,6 @@
-//! Keeps a CronJob that changes clusters from starting its Jobs in both.
+//! Keeps a Job or CronJob that changes clusters from running in both.
 //!
-//! Other workloads run twice during a move, which can be blocked for any time. A CronJob stays beside the old copies
+//! Other workloads run twice during a move, which can be blocked for any time. One of these stays beside the old copies
 //! instead: its new cluster proves by a dry run that it accepts it, and gets it when the old copy is gone. A failover
 //! cannot wait for that, so a cluster that returns loses its copy without waiting for the rest of the move.
 
@@ -9,16 +9,16 @@ use super::versions::Wanted;
 use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
 use crate::placement::record::Record;
-use crate::propagate::kinds::{CRON_JOB, ObjectKey};
+use crate::propagate::kinds::{CRON_JOB, JOB, ObjectKey};
 use crate::propagate::link::{Listing, Want};
 
-/// Whether the decision gives a CronJob to one cluster. At-most-one has its Lease for that.
+/// Whether the decision gives a Job or CronJob to one cluster. At-most-one has its Lease for that.
 fn runs_once(record: &Record) -> bool {
     (record.divided || record.clusters.len() == 1) && record.lease_seconds.is_none()
 }
 
 impl Peer {
-    /// Whether it has a copy that must leave. `if_unread` is the answer while its CronJobs are not listed.
+    /// Whether it has a copy that must leave. `if_unread` is the answer while its kind is not listed.
     fn has_old_copy(&self, key: &ObjectKey, if_unread: bool) -> bool {
         let copies = self.link.copies.lock();
         if let Some(entry) = copies.entries.get(key)
@@ -36,26 +36,49 @@ impl Peer {
 }
 
 impl Inputs {
-    /// Whether the object is a CronJob whose copies depend on each other, and so are planned together.
+    /// Whether the object's copies depend on each other, and so are planned together. Jobs are many, so only a moving
+    /// one counts.
     pub(super) fn may_hand_over(&self, key: &ObjectKey) -> bool {
-        &*key.kind == CRON_JOB && self.records(&key.namespace).any(runs_once)
+        &*key.kind == CRON_JOB && self.records(&key.namespace).any(runs_once) || self.index.handovers.contains(key)
     }
 
-    /// Orders the new and the old copies of a CronJob in `wanted`. Returns whether there may be an old one.
+    /// The cluster in which a moving Job still runs. If it finishes there, it must not start in the new one.
+    pub(super) fn running_old_copy(&self, key: &ObjectKey) -> Option<&String> {
+        if &*key.kind != JOB || !self.index.handovers.contains(key) {
+            return None;
+        }
+
+        let mut old = None;
+        for (name, peer) in &self.peers {
+            match peer.link.copies.lock().entries.get(key).filter(|entry| entry.copy.is_some()).map(|it| &it.want) {
+                Some(Want::Apply(_)) => return None,
+                Some(Want::Wait(..)) => old = Some(name),
+                _ => {}
+            }
+        }
+        old
+    }
+
+    /// Orders the new and the old copies of a Job or CronJob in `wanted`. Returns whether there may be an old one.
     pub(super) fn hand_over(&self, key: &ObjectKey, unit: &Unit, wanted: &mut Wanted) -> bool {
         let Some((policy, record)) = unit.settled() else { return false };
-        if &*key.kind != CRON_JOB || !runs_once(record) || wanted.targets.len() != 1 {
+        if !matches!(&*key.kind, JOB | CRON_JOB) || !runs_once(record) || wanted.targets.len() != 1 {
             return false;
         }
         let Some((home, target)) = wanted.targets.iter_mut().next() else { return false };
+
+        // A duplicate does work of its own, which the copy in the remaining cluster does not replace.
+        let is_replacement = (record.divided || policy.spec.count().is_some())
+            && !unit.behaviour.runs_in_each_cluster(&target.template.body);
+        if &*key.kind == JOB && (!is_replacement || target.template.finished) {
+            return false;
+        }
 
         let may_have_run = |name: &String| record.former.contains(name) || record.moving && record.assigns(name);
         let others = self.peers.iter().filter(|(name, _)| *name != home && !wanted.untouched.contains(*name));
         let old: Vec<_> = others.filter(|(name, peer)| peer.has_old_copy(key, may_have_run(name))).collect();
         target.adaptation.has_old_copy = old.iter().any(|(_, peer)| peer.member.reach != Reach::Unreachable);
 
-        // A duplicate has Jobs of its own, which the copy in the remaining cluster does not replace.
-        let is_replacement = record.divided || policy.spec.count().is_some();
         wanted.is_handed_over = is_replacement && self.peers.get(home).is_some_and(|peer| peer.has_applied(key));
         !old.is_empty()
     }
@@ -63,14 +86,15 @@ impl Inputs {
 
 impl Planner {
     pub(super) fn note_handover(&mut self, key: &ObjectKey, has_old_copy: bool) {
-        if has_old_copy {
-            self.inputs.index.handovers.insert(key.clone());
-        } else {
+        if !has_old_copy {
             self.inputs.index.handovers.remove(key);
+        } else if self.inputs.index.handovers.insert(key.clone()) {
+            // The old copy may have finished while there was no leader.
+            self.dirty.statuses.insert(key.clone());
         }
     }
 
-    /// Each copy of such a CronJob changes with the state of the others.
+    /// Each copy of such an object changes with the state of the others.
     pub(super) fn replan_handovers(&mut self, namespace: &str) {
         let due = self.inputs.index.handovers.iter().filter(|key| *key.namespace == *namespace);
         for key in due.cloned().collect::<Vec<_>>() {

@@ -1,4 +1,4 @@
-//! A CronJob that changes clusters starts its Jobs in only one.
+//! A Job or CronJob that changes clusters runs in only one.
 
 use serde_json::{Value, json};
 
@@ -80,4 +80,32 @@ async fn a_cluster_that_returns_after_a_failover_loses_its_cron_job_before_the_m
     lab.lost.clear();
     lab.settle().await;
     assert_eq!([lab.copies("cronjobs", "report"), lab.copies("deployments", "web")], [IN_US, [Some(1); 2]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_moves_last_and_not_at_all_if_it_finishes_meanwhile() {
+    for spec in [divided(1000, 1), json!({"strategy": "Hashed"})] {
+        let mut lab = in_eu(spec).await;
+        for name in ["short", "long"] {
+            create(&lab.hub, "Job", name, json!({}));
+        }
+        lab.settle().await;
+        let jobs = |lab: &Lab| ["short", "long"].map(|name| lab.copies("jobs", name));
+
+        lab.drained.insert("eu");
+        lab.pass(LONG).await;
+        lab.depose();
+        lab.settle().await;
+        assert_eq!(jobs(&lab), [IN_EU; 2]);
+
+        let complete = json!({"status": {"succeeded": 1, "conditions": [{"type": "Complete", "status": "True"}]}});
+        lab.eu.patch("jobs", "shop", "short", &complete);
+        lab.settle().await;
+        assert_eq!(lab.hub.get("jobs", "shop", "short").unwrap()["status"]["succeeded"], 1);
+
+        make_ready(&lab.us, "deployments", "web");
+        lab.settle().await;
+        assert_eq!(jobs(&lab), [[None; 2], IN_US]);
+        lab.depose();
+    }
 }
