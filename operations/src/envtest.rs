@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use nix::unistd::{getpid, getppid, getsid};
 use quorate_env::Clock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -88,10 +89,13 @@ pub fn serving_certificate(certificate: &Path, key: &Path) -> anyhow::Result<Arc
 /// Resolves when the process that started this one is gone, as after a suite's panic or timeout. The kernel's
 /// parent-death signal would also fire when a single thread of a Go program exits.
 pub fn parent_exit(clock: Clock) -> impl Future<Output = ()> {
-    let parent = std::os::unix::process::parent_id();
+    let parent = getppid();
+    // A parent that has exited already was replaced by init, which is in another session.
+    let session = getsid(None);
+    let is_orphan = session != Ok(getpid()) && getsid(Some(parent)).is_ok_and(|other| session != Ok(other));
 
     async move {
-        while std::os::unix::process::parent_id() == parent {
+        while !is_orphan && getppid() == parent {
             clock.sleep(PARENT_PERIOD).await;
         }
     }

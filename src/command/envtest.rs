@@ -64,7 +64,9 @@ pub(crate) fn stand_in() -> anyhow::Result<()> {
     };
 
     outcome.inspect_err(|error| {
-        let _read_only = std::fs::write(script.with_file_name(envtest::ERROR_FILE), format!("{error:#}\n"));
+        // Dated, not removed by a later start: suites that run side by side share the file.
+        let line = format!("{:.0} {error:#}\n", env.clock.wall());
+        let _read_only = std::fs::write(script.with_file_name(envtest::ERROR_FILE), line);
     })
 }
 

@@ -6,8 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 
 /// Turn off what kube-apiserver lacks. The suite's own flags come later, and win.
-const LIKE_UPSTREAM: [&str; 4] =
-    ["--without=scheduler,metrics", "--legacy-apis=false", "--binding-guards=off", "--shutdown-delay-duration=0"];
+const LIKE_UPSTREAM: [&str; 5] = [
+    "--without=scheduler,metrics",
+    "--legacy-apis=false",
+    "--binding-guards=off",
+    "--shutdown-delay-duration=0",
+    "--backup-disk-percent=0",
+];
 const NODE_RESTRICTION: &str = "NodeRestriction";
 /// kube-apiserver logs every request from this `--v` on.
 const DEBUG_VERBOSITY: u8 = 3;

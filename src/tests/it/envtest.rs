@@ -83,9 +83,26 @@ fn what_is_not_supported_is_refused_by_name() {
     ] {
         let expected = format!("{flag} is not supported by the stand-in for {name}; remove it from the suite");
         assert_eq!(refusal(program(home, name, words)), expected);
-        assert_eq!(std::fs::read_to_string(home.join("it's/last-error.txt")).unwrap(), expected + "\n");
+
+        let dated = std::fs::read_to_string(home.join("it's/last-error.txt")).unwrap();
+        assert_eq!(dated.trim_end().split_once("Z ").unwrap().1, expected);
     }
 
     std::fs::write(home.join("it's/etcd"), "the real one").unwrap();
     assert!(refusal(install(home, "")).ends_with("etcd is another program, and would be lost; name a new directory"));
+}
+
+#[test]
+fn a_stand_in_exits_if_its_parent_was_gone_at_its_start() {
+    let home = tempfile::tempdir().unwrap();
+    said(install(home.path(), ""));
+
+    let etcd = format!(r#"exec "./it's/etcd" --data-dir=data --listen-client-urls=http://{}"#, free_address());
+    let orphan = format!("(while kill -0 $$ 2>/dev/null; do :; done; {etcd}) &");
+    // The pipe stays open for as long as the stand-in runs.
+    let script = r#"sh -c "$0" | timeout 60 cat"#;
+    let status = Command::new("setsid").args(["-w", "sh", "-c", script, &orphan]).current_dir(&home).status().unwrap();
+
+    assert!(status.success());
+    assert!(!home.path().join("it's/last-error.txt").exists());
 }
