@@ -166,7 +166,9 @@ def local_webhook():
 
 def bad_input():
     operator = python_operator()
+    detached = f"operator: {{command: setsid -f {sys.executable} {HERE}/webhook_operator.py; sleep 999}}"
     with sample(build=False) as folder:
+        (folder / "shop.yaml").write_text("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, labels: {admitted: a}}")
         for command, head, step, message in [
             ("scenario", operator, "aply: a.yaml", 's.yaml:2: unknown fault "aply"'),
             ("explore", operator, "apply: a.yaml", "s.yaml:2: there is no file a.yaml"),
@@ -178,6 +180,9 @@ def bad_input():
             ("scenario", operator, "{expect: pods, labels: a=b, deletedAtMost: 0}", "deletedAtMost counts by name"),
             ("scenario", operator, "{expect: wigdets, timeout: 1s}", 'the cluster serves no kind "wigdets"'),
             ("scenario", operator, "{conflict: {}, during: [expect: ns]}", "its write never came"),
+            ("scenario", operator, "{relist: {}, during: [expect: ns]}", "watches whose events were skipped: 0"),
+            ("scenario", python_operator("listing"), "{staleReads: {}, during: [expect: ns]}", "so no read was stale"),
+            ("scenario", detached, "{killOperator: {}, during: [apply: shop.yaml]}", "the operator has survived SIGKILL"),
             ("explore", operator, "{delete: pods, labels: a=b}", "s.yaml:2: the step fails without any fault: no Pod matches"),
             ("explore", operator, "expect: ns", "the operator wrote nothing"),
         ]:

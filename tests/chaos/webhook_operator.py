@@ -1,6 +1,6 @@
 """An operator without a client library. Its webhook labels ConfigMaps, and it creates a Secret for each labelled one.
 
-With the argument `restless`, it never stops sending requests.
+With the argument `restless`, it never stops sending requests. With `listing`, it begins with a list that may be stale.
 """
 
 import base64
@@ -50,6 +50,8 @@ def serve_webhook():
 
 
 serve_webhook()
+if "listing" in sys.argv:
+    request("GET", "configmaps?resourceVersion=0").read()
 events = request("GET", "configmaps?watch=true&labelSelector=admitted")
 while "restless" in sys.argv:
     request("GET", "secrets").read()

@@ -190,6 +190,9 @@ impl ExploreFlags {
             progress.tried, progress.effective
         )];
         notes.extend((progress.tried < planned).then(|| "raise --budget for the rest".to_owned()));
+        for (line, error) in &progress.unexplained {
+            notes.push(format!("the step on line {line} failed in a trial whose fault had no effect: {error}"));
+        }
         for (title, suspicion) in &progress.suspicions {
             let suspicion = suspicion.lock();
             match (&suspicion.finding, &suspicion.error) {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use quorate_env::Clock;
+use quorate_lab::await_until::await_until;
 use quorate_lab::port::free_port;
 use quorate_reflector::client::{Request, text};
 use serde_json::json;
@@ -38,6 +39,7 @@ use crate::world::World;
 const FABRIC_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 31, 0, 1);
 /// Below `TMPDIR`, where controller-runtime looks by default.
 const WEBHOOK_CERTIFICATES: &str = "k8s-webhook-server/serving-certs";
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const TICK: Duration = Duration::from_millis(50);
 
 pub(crate) struct Operator {
@@ -175,7 +177,8 @@ impl Operator {
         self.proxy.update(|traffic| traffic.is_fenced = true);
 
         *process = None;
-        let killed = self.kill_pods(world).and_then(|()| self.release_leases(&world.apis[0]));
+        let killed = if self.spec.command.is_some() { self.await_disconnect() } else { self.kill_pods(world) };
+        let killed = killed.and_then(|()| self.release_leases(&world.apis[0]));
         self.proxy.update(|traffic| {
             traffic.awaited_watches = self.initial_watches.get().cloned().unwrap_or_default();
             traffic.is_fenced = false;
@@ -185,11 +188,15 @@ impl Operator {
         killed
     }
 
-    fn kill_pods(&self, world: &World<'_>) -> Result<()> {
-        if self.spec.command.is_some() {
-            return Ok(());
-        }
+    /// A daemon or a container is outside the killed process group, and keeps its watches.
+    fn await_disconnect(&self) -> Result<()> {
+        let closed = || Ok(self.proxy.traffic.lock().watched_paths().is_empty().then_some(()));
 
+        await_until("its watches to close", DISCONNECT_TIMEOUT, closed)
+            .context("the operator has survived SIGKILL; its `command` must run it in the foreground")
+    }
+
+    fn kill_pods(&self, world: &World<'_>) -> Result<()> {
         let Account { namespace, name } = &self.account;
         let mut pods = world.apis[0].list(&format!("/api/v1/namespaces/{namespace}/pods"), "")?;
         pods.retain(|pod| text(pod, "/spec/serviceAccountName") == name && text(pod, "/status/phase") == "Running");

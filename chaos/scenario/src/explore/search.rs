@@ -43,6 +43,8 @@ pub(super) struct Progress {
     pub(super) tried: usize,
     pub(super) effective: usize,
     pub(super) errors: Vec<String>,
+    /// By line: the steps that have failed in a trial whose fault had no effect.
+    pub(super) unexplained: BTreeMap<usize, String>,
     /// By title. Each has a lock of its own, so that only one worker confirms it.
     pub(super) suspicions: BTreeMap<String, Arc<Mutex<Suspicion>>>,
 }
@@ -78,6 +80,8 @@ impl Search<'_> {
         if run.took_effect {
             self.progress.lock().effective += 1;
             self.suspects(trial, &run).into_iter().for_each(|suspect| self.confirm(suspect));
+        } else if let Some((Position::Step(step), error)) = run.failure() {
+            self.progress.lock().unexplained.insert(self.runner.tasks[step].line, error.to_owned());
         }
     }
 

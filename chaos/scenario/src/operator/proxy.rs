@@ -27,7 +27,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
-use super::traffic::{Call, Decision, Phase, Traffic};
+use super::traffic::{Call, Decision, Traffic, is_bookmark};
 use crate::api::Api;
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -231,12 +231,12 @@ impl Watch {
             () = self.proxy.wait_until(move |traffic| !traffic.is_open(id)) => return None,
         };
 
-        self.proxy.update(|traffic| {
-            if traffic.withholds(id) && traffic.phase() == Some(Phase::Active) {
-                traffic.count_hit();
-            }
-        });
-        self.proxy.wait_until(move |traffic| !traffic.withholds(id)).await;
+        // A withheld bookmark would pass for an effect of the fault.
+        let is_event = || !frame.as_ref().ok().and_then(Frame::data_ref).is_some_and(|bytes| is_bookmark(bytes));
+        if self.proxy.update(|traffic| traffic.withholds(id)) && is_event() {
+            self.proxy.update(Traffic::count_withheld);
+            self.proxy.wait_until(move |traffic| !traffic.withholds(id)).await;
+        }
 
         let is_open = self.proxy.update(|traffic| {
             traffic.activity += 1;

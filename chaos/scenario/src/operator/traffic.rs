@@ -107,6 +107,8 @@ pub(super) struct Injection {
     pub(super) trigger: Option<String>,
     /// Requests or watches that it has affected.
     pub(super) hits: usize,
+    /// Of `staleReads`: the replica has missed an event that the operator watches.
+    pub(super) has_lagged: bool,
     pub(super) stale_revision: Option<u64>,
 }
 
@@ -154,6 +156,7 @@ impl Traffic {
             writes: 0,
             trigger: None,
             hits: 0,
+            has_lagged: false,
             stale_revision,
         });
 
@@ -325,6 +328,14 @@ impl Traffic {
         }
     }
 
+    pub(super) fn count_withheld(&mut self) {
+        match &mut self.injection {
+            Some(injection) if injection.phase == Phase::ServingStale => injection.has_lagged = true,
+            Some(injection) if injection.phase == Phase::Active => injection.hits += 1,
+            _ => {}
+        }
+    }
+
     /// Returns the watch's id.
     pub(super) fn open_watch(&mut self, call: &Call) -> u64 {
         self.resources.entry(call.resource.clone()).or_insert_with(|| call.collection());
@@ -354,6 +365,16 @@ impl Traffic {
         let is_stalled = *phase == Phase::ServingStale || *phase == Phase::Active && fault.kind.stalls();
 
         is_stalled && selects(fault.watches.as_ref(), &watch.resource)
+    }
+}
+
+/// Whether a chunk of a watch, in JSON or protobuf, is one bookmark and nothing else.
+pub(super) fn is_bookmark(chunk: &[u8]) -> bool {
+    match chunk.split_first_chunk() {
+        Some((length, event)) if u32::try_from(event.len()) == Ok(u32::from_be_bytes(*length)) => {
+            event.starts_with(b"\x0a\x08BOOKMARK")
+        }
+        _ => serde_json::from_slice(chunk).is_ok_and(|event: Value| event["type"] == "BOOKMARK"),
     }
 }
 

@@ -86,6 +86,14 @@ impl<'a> Objects<'a> {
         })?;
         self.check_deletions(expected)?;
 
+        // A deleted namespace is rightly empty, but so is a misspelt one.
+        if count == 0 && !self.namespace.is_empty() {
+            let namespace = self.world.apis[0].get(&format!("/api/v1/namespaces/{}", self.namespace));
+            if namespace.is_err_and(|failure| failure.code() == Some(404)) {
+                return Ok(format!("objects found: 0, because there is no namespace {:?}", self.namespace));
+            }
+        }
+
         Ok(format!("objects found: {count}"))
     }
 
