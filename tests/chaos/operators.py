@@ -177,7 +177,7 @@ def bad_input():
             ("scenario", "operator: {command: sleep 999, serviceAccount: a}", "expect: ns", "cannot use the ServiceAccount default/a"),
             ("scenario", python_operator("restless") + "\nsettleTimeout: 15s", "expect: ns", "the operator has not settled within 15s: its last request was `list"),
             ("scenario", operator, "{run: sleep 999 & timeout 999 sleep 999; true, timeout: 1s}", "not within 1s: it was killed"),
-            ("scenario", operator, "{expect: pods, labels: a=b, deletedAtMost: 0}", "deletedAtMost counts by name"),
+            ("scenario", operator, "{expect: pods, labels: a=b, deletedAtMost: 0}", "s.yaml:2: `deletedAtMost` counts by name"),
             ("scenario", operator, "{expect: wigdets, timeout: 1s}", 'the cluster serves no kind "wigdets"'),
             ("scenario", operator, "{conflict: {}, during: [expect: ns]}", "its write never came"),
             ("scenario", operator, "{relist: {}, during: [expect: ns]}", "watches whose events were skipped: 0"),

@@ -99,8 +99,6 @@ impl<'a> Objects<'a> {
 
     fn check_deletions(&self, expected: &Expected) -> Result<()> {
         let Some(limit) = expected.deleted_at_most else { return Ok(()) };
-        ensure!(self.selection.labels.is_empty(), "deletedAtMost counts by name; use KIND/PREFIX* instead of labels");
-
         let resource = resource_name(&self.resource.plural, self.resource.group());
         let is_selected = |it: &ObjectName| {
             it.resource == resource && it.namespace == self.namespace && name_matches(&self.selection.name, &it.name)
