@@ -62,9 +62,7 @@ pub(crate) fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
     }
     let cursor = match call.query.get("after") {
         "" => None,
-        text => {
-            Some(Cursor::parse(text).ok_or_else(|| Status::bad_request("after must be EPOCH.SEQUENCE of a frame"))?)
-        }
+        text => Some(Cursor::parse(text).ok_or_else(|| Status::bad_request("after must be the cursor of a frame"))?),
     };
     let server = call.server.clone();
     let too_many = || Status::too_many_requests("this node has too many open feeds; close one of them", 1);
@@ -107,19 +105,22 @@ pub(crate) fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
 async fn deliver(
     server: &Server,
     feed: &Feed,
-    mut cursor: Option<Cursor>,
+    cursor: Option<Cursor>,
     bookmarks: Bookmarks,
     sender: &BodySender,
 ) -> Option<()> {
     let (clock, mut changes) = (&server.env().clock, feed.subscribe());
     let confirmed = server.storage().store().confirm(Consistency::Linearizable).await.ok()?;
     feed.reach(confirmed).await?;
+
+    let mut sent = cursor.and_then(|cursor| changes.borrow().find(cursor));
     let mut bookmark_at = clock.now();
     loop {
-        let mut frames: Vec<Bytes> = changes.borrow_and_update().after(&mut cursor);
-        if clock.now() >= bookmark_at {
-            frames.push(journal::bookmark());
-        }
+        let frames: Vec<Bytes> = {
+            let journal = changes.borrow_and_update();
+            let bookmark = (clock.now() >= bookmark_at).then(|| journal.bookmark());
+            journal.after(&mut sent).into_iter().chain(bookmark).collect()
+        };
         if !frames.is_empty() {
             clock.timeout(STALL_LIMIT, sender.send_all(frames)).await.ok()?.ok()?;
             bookmark_at = clock.now() + bookmarks.next_in(server);

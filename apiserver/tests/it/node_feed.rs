@@ -76,6 +76,25 @@ async fn a_node_hears_only_of_changed_content_and_resumes_or_starts_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_gets_no_snapshot_from_another_member_that_has_the_same_content() {
+    let worlds = [World::new().await, World::new().await];
+    let node = async |world: &World, name: &str| {
+        world.post("/api/v1/nodes", &json!({"metadata": {"name": name}})).await.expect(201).version()
+    };
+    node(&worlds[0], "one").await;
+    let version: u64 = node(&worlds[1], "one").await.parse().unwrap();
+    let (header, _) = Subscriber::open(&worlds[0], "").await.next().await;
+
+    let mut moved = Subscriber::open(&worlds[1], header["cursor"].as_str().unwrap()).await;
+    let first = moved.body.frame().await.unwrap().unwrap().into_data().unwrap();
+    let bookmark: Value = serde_json::from_slice(&first).unwrap();
+    assert!(bookmark["current"] == true && bookmark["revisions"]["nodes"].as_u64() >= Some(version), "{bookmark}");
+
+    node(&worlds[1], "two").await;
+    assert_eq!(moved.next().await.1, [r#"+nodes "two""#]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_s_last_bookmark_covers_the_last_moment_of_its_watch() {
     let world = World::bootstrapped(crate::world::configured(|_| {})).await;
     let before = world.post("/api/v1/nodes", &json!({"metadata": {"name": "one"}})).await.expect(201).version();

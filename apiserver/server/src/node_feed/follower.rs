@@ -62,7 +62,7 @@ impl Feed {
         if let Some(feed) = slot.as_ref().filter(|feed| !feed.waiters.is_closed()) {
             return Arc::clone(feed);
         }
-        let (publisher, journal) = watch::channel(Journal::new(server.env().random.u64()));
+        let (publisher, journal) = watch::channel(Journal::default());
         let (waiters, inbox) = mpsc::channel(WAITING_MAX);
         let (content, revisions) = Default::default();
         let follower = Follower { server: server.clone(), projection: new(), content, revisions, publisher };
@@ -103,6 +103,8 @@ impl<P: Projection> Follower<P> {
         }
         self.projection.settle(&mut self.content);
         self.content.take_changes();
+        // An empty frame, from which the nodes that have this content already resume.
+        self.publish().await?;
         self.take_snapshot().await?;
         let mut waiters: Vec<Waiter> = Vec::new();
         let (mut since, mut sent_at, mut idle_at) = (None::<Instant>, clock.now(), clock.now() + IDLE_CHECK);
@@ -143,7 +145,9 @@ impl<P: Projection> Follower<P> {
 
     async fn load(&mut self, home: &Home, source: &'static str) -> Result<Watcher, Status> {
         let (start, end) = home.range("");
-        let mut scan = Scan { start: start.clone(), end: end.clone(), revision: None };
+        // All sources at one revision: the earlier the content, the more nodes still have it after a restart.
+        let revision = self.revisions.values().next().copied().map(Revision);
+        let mut scan = Scan { start: start.clone(), end: end.clone(), revision };
         loop {
             let (objects, scanned) = self.server.storage().sweep(scan).await?;
             for object in objects {
@@ -180,16 +184,16 @@ impl<P: Projection> Follower<P> {
 
     async fn publish(&mut self) -> Result<(), Status> {
         self.projection.settle(&mut self.content);
-        let (cursor, changes) = (self.publisher.borrow().next(), self.content.take_changes());
-        let frame = encode(cursor, false, changes, self.revisions.clone()).await?;
-        self.publisher.send_modify(|journal| journal.push(frame));
+        let cursor = self.content.cursor();
+        let frame = encode(cursor, false, self.content.take_changes(), self.revisions.clone()).await?;
+        self.publisher.send_modify(|journal| journal.push(cursor, frame, &self.revisions));
+
         let needs_snapshot = self.publisher.borrow().needs_snapshot();
         if needs_snapshot { self.take_snapshot().await } else { Ok(()) }
     }
 
     async fn take_snapshot(&mut self) -> Result<(), Status> {
-        let cursor = self.publisher.borrow().head();
-        let snapshot = encode(cursor, true, self.content.all(), self.revisions.clone()).await?;
+        let snapshot = encode(self.content.cursor(), true, self.content.all(), self.revisions.clone()).await?;
         self.publisher.send_if_modified(|journal| {
             journal.replace_snapshot(snapshot);
             false

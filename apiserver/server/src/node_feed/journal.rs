@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
+use std::num::Wrapping;
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -17,18 +18,29 @@ const COMPRESSED_FROM: usize = 1 << 10;
 const REPLAYED_FRAMES: u64 = 256;
 const REPLAYED_BYTES: usize = 64 << 10;
 
-/// The last frame that a node has. Only the follower of that epoch can resume from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Cursor {
-    epoch: u64,
-    sequence: u64,
-}
+/// The content that a node has: the sum of its lines' hashes. It names no member and no frame, so a node resumes from it
+/// after a restart or a failover. Snapshots for all nodes would cost the square of their number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cursor(Wrapping<u128>);
 
 impl Cursor {
+    /// Two numbers, which members of earlier releases accept too.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (epoch, sequence) = text.split_once('.')?;
-        Some(Self { epoch: epoch.parse().ok()?, sequence: sequence.parse().ok()? })
+        let (high, low) = text.split_once('.')?;
+        let half = |digits: &str| digits.parse::<u64>().ok().map(u128::from);
+
+        Some(Self(Wrapping(half(high)? << 64 | half(low)?)))
     }
+
+    fn text(self) -> String {
+        let Self(Wrapping(sum)) = self;
+        format!("{}.{}", sum >> 64, sum & u128::from(u64::MAX))
+    }
+}
+
+fn hash(line: &[u8]) -> u128 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, line);
+    digest.as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes)
 }
 
 /// By source: the store's revision up to which a frame reflects it.
@@ -43,16 +55,12 @@ struct Header<'a> {
     revisions: &'a Revisions,
 }
 
-/// Says that the frames before it were the newest.
-pub(super) fn bookmark() -> Bytes {
-    Bytes::from_static(b"{\"current\":true}\n")
-}
-
 /// The line of each object, by its key in the store.
 #[derive(Debug, Default)]
 pub(super) struct Content {
     lines: BTreeMap<Bytes, Bytes>,
     unsent: BTreeMap<Bytes, Bytes>,
+    cursor: Cursor,
     /// A frame is due even if no line has changed.
     pub(super) is_due: bool,
     /// Something other than a joining node has changed.
@@ -74,18 +82,25 @@ impl Content {
             // A slice of the store's key would keep its whole log entry alive.
             let (key, line) = (Bytes::copy_from_slice(key), Bytes::from(line));
             self.unsent.insert(key.clone(), line.clone());
-            self.lines.insert(key, line);
+            self.cursor.0 += hash(&line);
+            self.cursor.0 -= self.lines.insert(key, line).map_or(0, |replaced| hash(&replaced));
             (self.is_due, self.is_urgent) = (true, true);
         }
     }
 
     /// `name` is `NAMESPACE/NAME` or `NAME`.
     pub(super) fn delete(&mut self, source: &str, key: &[u8], name: &str) {
-        let Some((key, _)) = self.lines.remove_entry(key) else { return };
+        let Some((key, line)) = self.lines.remove_entry(key) else { return };
+        self.cursor.0 -= hash(&line);
+
         let (namespace, name) = name.split_once('/').unwrap_or(("", name));
         let object = serde_json::json!({"metadata": {"namespace": namespace, "name": name}});
         self.unsent.insert(key, format!("-{source} {object}\n").into());
         (self.is_due, self.is_urgent) = (true, true);
+    }
+
+    pub(super) fn cursor(&self) -> Cursor {
+        self.cursor
     }
 
     pub(super) fn take_changes(&mut self) -> Vec<Bytes> {
@@ -107,41 +122,35 @@ pub(super) fn encode(cursor: Cursor, reset: bool, lines: &[Bytes], revisions: &R
     } else {
         lines.concat()
     };
-    let cursor = format!("{}.{}", cursor.epoch, cursor.sequence);
+    let cursor = cursor.text();
     let header = serde_json::to_vec(&Header { cursor, reset, gzip, bytes: payload.len(), revisions })?;
     Ok([&header[..], b"\n", &payload].concat().into())
 }
 
 /// The latest snapshot, and the frames since the one before it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Journal {
-    epoch: u64,
     /// Of the newest frame.
     sequence: u64,
-    frames: VecDeque<Bytes>,
+    /// Each with the content that it leads to.
+    frames: VecDeque<(Cursor, Bytes)>,
+    bookmark: Bytes,
     snapshot: Bytes,
     snapshot_sequence: u64,
     bytes_since_snapshot: usize,
 }
 
 impl Journal {
-    pub(super) fn new(epoch: u64) -> Self {
-        let (frames, snapshot) = Default::default();
-        Self { epoch, sequence: 0, frames, snapshot, snapshot_sequence: 0, bytes_since_snapshot: 0 }
-    }
-
-    pub(super) fn head(&self) -> Cursor {
-        Cursor { epoch: self.epoch, sequence: self.sequence }
-    }
-
-    pub(super) fn next(&self) -> Cursor {
-        Cursor { epoch: self.epoch, sequence: self.sequence + 1 }
-    }
-
-    pub(super) fn push(&mut self, frame: Bytes) {
+    pub(super) fn push(&mut self, cursor: Cursor, frame: Bytes, revisions: &Revisions) {
         self.sequence += 1;
         self.bytes_since_snapshot += frame.len();
-        self.frames.push_back(frame);
+        self.frames.push_back((cursor, frame));
+        self.bookmark = format!("{}\n", serde_json::json!({"current": true, "revisions": revisions})).into();
+    }
+
+    /// Says that the frames before it were the newest. It repeats their revisions, for a node that has needed none of them.
+    pub(super) fn bookmark(&self) -> Bytes {
+        self.bookmark.clone()
     }
 
     pub(super) fn needs_snapshot(&self) -> bool {
@@ -149,21 +158,27 @@ impl Journal {
             || self.bytes_since_snapshot > self.snapshot.len().max(REPLAYED_BYTES)
     }
 
-    /// `snapshot` is of [`Self::head`].
+    /// `snapshot` is of the newest frame.
     pub(super) fn replace_snapshot(&mut self, snapshot: Bytes) {
         let kept = usize::try_from(self.sequence - self.snapshot_sequence).unwrap_or(usize::MAX);
         self.frames.drain(..self.frames.len().saturating_sub(kept));
         (self.snapshot, self.snapshot_sequence, self.bytes_since_snapshot) = (snapshot, self.sequence, 0);
     }
 
-    /// What brings a node from `cursor` to the newest frame, to which the cursor is moved.
-    pub(super) fn after(&self, cursor: &mut Option<Cursor>) -> Vec<Bytes> {
+    /// The number of the latest frame that leads to this content.
+    pub(super) fn find(&self, cursor: Cursor) -> Option<u64> {
+        let mut numbered = self.frames.iter().rev().zip((0..=self.sequence).rev());
+        numbered.find(|((content, _), _)| *content == cursor).map(|(_, sequence)| sequence)
+    }
+
+    /// What brings a node from the frame `sent` to the newest one, to which `sent` is moved.
+    pub(super) fn after(&self, sent: &mut Option<u64>) -> Vec<Bytes> {
         let since = |sequence: u64| {
             let missed = usize::try_from(self.sequence.checked_sub(sequence)?).ok()?;
-            Some(self.frames.range(self.frames.len().checked_sub(missed)?..).cloned())
+            Some(self.frames.range(self.frames.len().checked_sub(missed)?..).map(|(_, frame)| frame.clone()))
         };
-        let own = cursor.replace(self.head()).filter(|cursor| cursor.epoch == self.epoch);
-        match own.and_then(|cursor| since(cursor.sequence)) {
+
+        match sent.replace(self.sequence).and_then(since) {
             Some(missed) => missed.collect(),
             None => {
                 [self.snapshot.clone()].into_iter().chain(since(self.snapshot_sequence).into_iter().flatten()).collect()
@@ -191,18 +206,37 @@ mod tests {
     }
 
     #[test]
-    fn a_node_resumes_within_the_journal_and_starts_over_outside_it() {
-        let mut journal = Journal::new(7);
-        for step in ["S0", "1", "2", "S2", "3", "S3", "4"] {
-            if step.starts_with('S') { journal.replace_snapshot(step.into()) } else { journal.push(step.into()) }
+    fn the_cursor_follows_the_content_and_not_its_history() {
+        let mut direct = Content::default();
+        direct.put("nodes", b"a", b"2");
+
+        let mut devious = Content::default();
+        for (key, object) in [(b"b", b"3"), (b"a", b"1"), (b"a", b"2")] {
+            devious.put("nodes", key, object);
+            assert_ne!(devious.cursor(), direct.cursor());
         }
+        devious.delete("nodes", b"b", "b");
+
+        assert_eq!(Cursor::parse(&devious.cursor().text()), Some(direct.cursor()));
+    }
+
+    #[test]
+    fn a_node_resumes_within_the_journal_and_starts_over_outside_it() {
+        let mut journal = Journal::default();
+        for step in ["1", "2", "S2", "3", "4", "5", "S5", "4", "6"] {
+            match Cursor::parse(&format!("7.{step}")) {
+                Some(cursor) => journal.push(cursor, step.into(), &Revisions::new()),
+                None => journal.replace_snapshot(step.into()),
+            }
+        }
+
         let after = |text: &str| {
-            let mut cursor = Cursor::parse(text);
-            let frames = journal.after(&mut cursor).concat();
-            assert_eq!(cursor, Some(journal.head()));
+            let mut sent = Cursor::parse(text).and_then(|cursor| journal.find(cursor));
+            let frames = journal.after(&mut sent).concat();
+            assert!(journal.after(&mut sent).is_empty());
             String::from_utf8(frames).unwrap()
         };
-        assert_eq!(["7.4", "7.3", "7.2"].map(after), ["", "4", "34"]);
-        assert_eq!(["7.1", "7.5", "8.4", ""].map(after), ["S34"; 4]);
+        assert_eq!(["7.6", "7.4", "7.5", "7.3"].map(after), ["", "6", "46", "4546"]);
+        assert_eq!(["7.2", "7.7", "8.4", ""].map(after), ["S546"; 4]);
     }
 }
