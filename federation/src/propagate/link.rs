@@ -26,7 +26,7 @@ pub(super) const HANDOVER_MANAGER: &str = "quorate-federation-handover";
 const REPAIR_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a member may go on counting pods as ready that a scale-down deletes. Its controllers read caches.
 pub(super) const SCALE_DOWN_LAG: Duration = Duration::from_secs(10);
-/// The message of a Job or CronJob that the member would accept. See [`render::Adaptation::has_old_copy`].
+/// The message of a CronJob that the member would accept. See [`render::Adaptation::has_old_copy`].
 pub(super) const ON_STANDBY: &str = "starts once its copy in another cluster is gone, so that no Job runs twice";
 /// The roles of one member share this many locks.
 const ROLE_LOCKS: usize = 32;

@@ -341,6 +341,7 @@ impl Planner {
             self.follow_anchor();
             self.review_restore();
             self.tend_rollouts();
+            self.check_handovers();
             self.warn_of_unplaced();
         }
     }

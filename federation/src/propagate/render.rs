@@ -110,7 +110,7 @@ pub(super) struct Adaptation {
     pub is_awaited: bool,
     /// No move is stored, so an object that would lose replicas is not adopted.
     pub defers_takeover: bool,
-    /// A Job or CronJob whose old copy may still run, so the member only validates this one.
+    /// A CronJob whose old copy may still start Jobs, so the member only validates this one.
     pub has_old_copy: bool,
     /// A Namespace whose Pod Security level no user has chosen.
     pub has_default_level: bool,

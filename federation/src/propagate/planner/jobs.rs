@@ -1,8 +1,10 @@
-//! Keeps a Job or CronJob that changes clusters from running in both.
+//! Keeps a Job or CronJob that changes clusters from running in both for as long as the move is blocked.
 //!
-//! Other workloads run twice during a move, which can be blocked for any time. One of these stays beside the old copies
-//! instead: its new cluster proves by a dry run that it accepts it, and gets it when the old copy is gone. A failover
-//! cannot wait for that, so a cluster that returns loses its copy without waiting for the rest of the move.
+//! A CronJob stays beside the old copies: its new cluster proves by a dry run that it accepts it, and gets it when the old
+//! copy is gone. A failover cannot wait for that, so a cluster that returns loses its copy without waiting for the rest of
+//! the move. No dry run proves that a Job's pods can run, so its old copy goes as soon as the new one has a ready pod.
+
+use std::time::Duration;
 
 use super::members::Peer;
 use super::versions::Wanted;
@@ -10,7 +12,11 @@ use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
 use crate::placement::record::Record;
 use crate::propagate::kinds::{CRON_JOB, JOB, ObjectKey};
-use crate::propagate::link::{Listing, Want};
+use crate::propagate::link::{Listing, Observed, Want};
+use crate::propagate::merge::count;
+
+/// Without `failover`: how long a CronJob waits for an old cluster that has become unreachable.
+const OUTAGE_WAIT: Duration = Duration::from_mins(1);
 
 /// Whether the decision gives a Job or CronJob to one cluster. At-most-one has its Lease for that.
 fn runs_once(record: &Record) -> bool {
@@ -29,9 +35,12 @@ impl Peer {
         if_unread && !copies.is_read() && copies.kinds.get(&key.kind) != Some(&Listing::Done)
     }
 
-    fn has_applied(&self, key: &ObjectKey) -> bool {
+    fn has_taken_over(&self, key: &ObjectKey) -> bool {
+        let has_run = |copy: &Observed| count(&copy.status, "ready") + count(&copy.status, "succeeded") > 0;
         let copies = self.link.copies.lock();
-        self.is_writable() && copies.entries.get(key).is_some_and(|entry| entry.is_applied() && entry.copy.is_some())
+        let applied = copies.entries.get(key).filter(|entry| entry.is_applied()).and_then(|it| it.copy.as_deref());
+
+        self.is_writable() && applied.is_some_and(|copy| &*key.kind == CRON_JOB || has_run(copy))
     }
 }
 
@@ -40,23 +49,6 @@ impl Inputs {
     /// one counts.
     pub(super) fn may_hand_over(&self, key: &ObjectKey) -> bool {
         &*key.kind == CRON_JOB && self.records(&key.namespace).any(runs_once) || self.index.handovers.contains(key)
-    }
-
-    /// The cluster in which a moving Job still runs. If it finishes there, it must not start in the new one.
-    pub(super) fn running_old_copy(&self, key: &ObjectKey) -> Option<&String> {
-        if &*key.kind != JOB || !self.index.handovers.contains(key) {
-            return None;
-        }
-
-        let mut old = None;
-        for (name, peer) in &self.peers {
-            match peer.link.copies.lock().entries.get(key).filter(|entry| entry.copy.is_some()).map(|it| &it.want) {
-                Some(Want::Apply(_)) => return None,
-                Some(Want::Wait(..)) => old = Some(name),
-                _ => {}
-            }
-        }
-        old
     }
 
     /// Orders the new and the old copies of a Job or CronJob in `wanted`. Returns whether there may be an old one.
@@ -70,27 +62,39 @@ impl Inputs {
         // A duplicate does work of its own, which the copy in the remaining cluster does not replace.
         let is_replacement = (record.divided || policy.spec.count().is_some())
             && !unit.behaviour.runs_in_each_cluster(&target.template.body);
-        if &*key.kind == JOB && (!is_replacement || target.template.finished) {
+        if &*key.kind == JOB && !is_replacement {
             return false;
         }
 
         let may_have_run = |name: &String| record.former.contains(name) || record.moving && record.assigns(name);
         let others = self.peers.iter().filter(|(name, _)| *name != home && !wanted.untouched.contains(*name));
         let old: Vec<_> = others.filter(|(name, peer)| peer.has_old_copy(key, may_have_run(name))).collect();
-        target.adaptation.has_old_copy = old.iter().any(|(_, peer)| peer.member.reach != Reach::Unreachable);
 
-        wanted.is_handed_over = is_replacement && self.peers.get(home).is_some_and(|peer| peer.has_applied(key));
+        let wait = policy.spec.failover_after().unwrap_or(OUTAGE_WAIT);
+        let may_return = |peer: &Peer| peer.member.reach != Reach::Unreachable || self.now() < peer.member.since + wait;
+        // The old copy gets no updates, so only its removal suspends it.
+        let waits = &*key.kind == CRON_JOB && target.template.body["spec"]["suspend"] != true;
+        target.adaptation.has_old_copy = waits && old.iter().any(|(_, peer)| may_return(peer));
+
+        wanted.is_handed_over = is_replacement && self.peers.get(home).is_some_and(|peer| peer.has_taken_over(key));
         !old.is_empty()
     }
 }
 
 impl Planner {
     pub(super) fn note_handover(&mut self, key: &ObjectKey, has_old_copy: bool) {
-        if !has_old_copy {
+        if has_old_copy {
+            self.inputs.index.handovers.insert(key.clone());
+        } else {
             self.inputs.index.handovers.remove(key);
-        } else if self.inputs.index.handovers.insert(key.clone()) {
-            // The old copy may have finished while there was no leader.
-            self.dirty.statuses.insert(key.clone());
+        }
+    }
+
+    /// No event marks the end of the wait for an unreachable cluster.
+    pub(super) fn check_handovers(&mut self) {
+        if self.inputs.peers.values().any(|peer| peer.member.reach == Reach::Unreachable) {
+            let waiting = self.inputs.index.handovers.iter().filter(|key| &*key.kind == CRON_JOB);
+            self.dirty.objects.extend(waiting.cloned());
         }
     }
 

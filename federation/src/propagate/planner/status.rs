@@ -187,7 +187,6 @@ impl Planner {
         }
         let dividing = winner.filter(|unit| unit.decision.as_ref().is_some_and(|record| record.divided));
         let is_everywhere = winner.is_none_or(|unit| !unit.is_introducing(&template));
-        let old_home = self.inputs.running_old_copy(&key);
         let status = {
             let locked: Vec<_> =
                 self.inputs.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
@@ -195,13 +194,8 @@ impl Planner {
             let mut unplaced = 0;
             for (name, peer, copies) in &locked {
                 let Some(entry) = copies.entries.get(&key) else { continue };
-                let mut part = report::part(name, entry, peer.member.is_reachable());
-                if old_home == Some(name) {
-                    parts = vec![part];
-                    break;
-                }
-
                 let Some(target) = entry.target() else { continue };
+                let mut part = report::part(name, entry, peer.member.is_reachable());
                 // The watch may have delivered a template that is not planned.
                 part.current &= target.template == template && is_everywhere;
                 part.is_ready = readiness::assess(entry, &part, true) == Readiness::Ready;

@@ -1,4 +1,4 @@
-//! A Job or CronJob that changes clusters runs in only one.
+//! A Job or CronJob that changes clusters does not go on running in both.
 
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ async fn a_cron_job_leaves_only_if_the_new_cluster_accepts_it_and_starts_only_wh
 async fn a_cluster_that_returns_after_a_failover_loses_its_cron_job_before_the_move_ends() {
     let mut lab = in_eu(divided(9, 1)).await;
     lab.lost.insert("eu");
-    lab.settle().await;
+    lab.pass(LONG).await;
     assert_eq!(lab.copies("cronjobs", "report"), [Some(1); 2]);
 
     lab.lost.clear();
@@ -83,29 +83,49 @@ async fn a_cluster_that_returns_after_a_failover_loses_its_cron_job_before_the_m
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_moves_last_and_not_at_all_if_it_finishes_meanwhile() {
+async fn a_short_outage_of_the_old_cluster_does_not_start_a_cron_job_in_the_new_one() {
+    let mut lab = in_eu(json!({"strategy": "Hashed"})).await;
+    lab.drained.insert("eu");
+    lab.settle().await;
+
+    lab.lost.insert("eu");
+    lab.pass(LONG / 4).await;
+    assert_eq!(lab.copies("cronjobs", "report"), IN_EU);
+
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("cronjobs", "report"), [Some(1); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_can_be_suspended_while_its_move_is_blocked() {
+    let mut lab = in_eu(divided(9, 1)).await;
+    lab.drained.insert("eu");
+    lab.settle().await;
+
+    create(&lab.hub, "CronJob", "report", json!({"suspend": true}));
+    lab.settle().await;
+
+    assert_eq!(lab.copies("cronjobs", "report"), IN_US);
+    assert_eq!(lab.us.get("cronjobs", "shop", "report").unwrap()["spec"]["suspend"], true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_leaves_once_it_runs_in_its_new_cluster_although_the_move_is_blocked() {
     for spec in [divided(1000, 1), json!({"strategy": "Hashed"})] {
         let mut lab = in_eu(spec).await;
-        for name in ["short", "long"] {
-            create(&lab.hub, "Job", name, json!({}));
-        }
+        create(&lab.hub, "Job", "train", json!({}));
         lab.settle().await;
-        let jobs = |lab: &Lab| ["short", "long"].map(|name| lab.copies("jobs", name));
+        assert_eq!(lab.copies("jobs", "train"), IN_EU);
 
         lab.drained.insert("eu");
+        lab.settle().await;
+        lab.us.patch("jobs", "shop", "train", &json!({"status": {"active": 1, "failed": 1}}));
         lab.pass(LONG).await;
-        lab.depose();
-        lab.settle().await;
-        assert_eq!(jobs(&lab), [IN_EU; 2]);
+        assert_eq!(lab.copies("jobs", "train"), [Some(1); 2]);
 
-        let complete = json!({"status": {"succeeded": 1, "conditions": [{"type": "Complete", "status": "True"}]}});
-        lab.eu.patch("jobs", "shop", "short", &complete);
+        lab.us.patch("jobs", "shop", "train", &json!({"status": {"ready": 1}}));
         lab.settle().await;
-        assert_eq!(lab.hub.get("jobs", "shop", "short").unwrap()["status"]["succeeded"], 1);
-
-        make_ready(&lab.us, "deployments", "web");
-        lab.settle().await;
-        assert_eq!(jobs(&lab), [[None; 2], IN_US]);
+        assert_eq!([lab.copies("jobs", "train"), lab.copies("deployments", "web")], [IN_US, [Some(1); 2]]);
         lab.depose();
     }
 }

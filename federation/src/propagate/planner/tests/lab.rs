@@ -104,9 +104,10 @@ impl Lab {
             if self.drained.contains(name) {
                 cluster["spec"]["taints"] = json!([{"key": crate::placement::DRAIN_TAINT, "effect": "NoExecute"}]);
             }
+            let unreachable = planner.inputs.peers.get(name).filter(|it| is_lost && !it.member.is_reachable());
             let member = MemberCluster {
                 cluster: Arc::new(ClusterInfo::deserialize(&cluster).unwrap()),
-                since: rest.env().clock.now(),
+                since: unreachable.map_or_else(|| rest.env().clock.now(), |peer| peer.member.since),
                 client: rest.kube().clone(),
                 reach: if is_lost { Reach::Unreachable } else { Reach::Reachable },
                 error: String::new(),
