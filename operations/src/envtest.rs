@@ -90,7 +90,7 @@ pub fn serving_certificate(certificate: &Path, key: &Path) -> anyhow::Result<Arc
 /// parent-death signal would also fire when a single thread of a Go program exits.
 pub fn parent_exit(clock: Clock) -> impl Future<Output = ()> {
     let parent = getppid();
-    // A parent that has exited already was replaced by init, which is in another session.
+    // A parent that has exited already was replaced by init, which outside a container is in another session.
     let session = getsid(None);
     let is_orphan = session != Ok(getpid()) && getsid(Some(parent)).is_ok_and(|other| session != Ok(other));
 

@@ -181,7 +181,7 @@ def bad_input():
             ("scenario", operator, "{expect: wigdets, timeout: 1s}", 'the cluster serves no kind "wigdets"'),
             ("scenario", operator, "{conflict: {}, during: [expect: ns]}", "its write never came"),
             ("scenario", operator, "{relist: {}, during: [expect: ns]}", "watches whose events were skipped: 0"),
-            ("scenario", python_operator("listing"), "{staleReads: {}, during: [expect: ns]}", "so no read was stale"),
+            ("scenario", python_operator("listing"), "apply: shop.yaml\n- {staleReads: {}, during: [expect: ns]}", "lacked a change: 0"),
             ("scenario", detached, "{killOperator: {}, during: [apply: shop.yaml]}", "the operator has survived SIGKILL"),
             ("explore", operator, "{delete: pods, labels: a=b}", "s.yaml:2: the step fails without any fault: no Pod matches"),
             ("explore", operator, "expect: ns", "the operator wrote nothing"),

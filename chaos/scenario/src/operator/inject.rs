@@ -119,8 +119,7 @@ fn serve_stale(world: &World<'_>, operator: &Operator, fault: &ApiFault) -> Resu
 
 /// Disarms the fault, and returns its evidence.
 fn conclude(traffic: &mut Traffic) -> Result<String> {
-    let Injection { fault, writes, trigger, hits, has_lagged, .. } =
-        traffic.disarm().context("the fault was not armed")?;
+    let Injection { fault, writes, trigger, hits, .. } = traffic.disarm().context("the fault was not armed")?;
     let resources = traffic.resources.keys().cloned().collect::<Vec<_>>().join(", ");
     ensure!(
         fault.at_write.is_none() || trigger.is_some(),
@@ -135,13 +134,9 @@ fn conclude(traffic: &mut Traffic) -> Result<String> {
         ApiFaultKind::BreakWatches => format!("watches ended: {hits}"),
         ApiFaultKind::StallWatches => format!("watches whose events were delayed: {hits}"),
         ApiFaultKind::Relist => format!("watches whose events were skipped: {hits}"),
-        ApiFaultKind::StaleReads => format!("lists that permitted a stale answer and got one: {hits}"),
+        ApiFaultKind::StaleReads => format!("lists that permitted a stale answer and lacked a change: {hits}"),
     };
     ensure!(hits > 0, "{effect}; check `watches` and `during`; the operator uses {resources}");
-    ensure!(
-        has_lagged || fault.kind != ApiFaultKind::StaleReads,
-        "no object that the operator watches has changed, so no read was stale; check `watches` and `during`"
-    );
 
     Ok(trigger.map(|write| format!("at `{write}`, ")).unwrap_or_default() + &effect)
 }

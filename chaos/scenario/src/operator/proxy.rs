@@ -27,7 +27,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
-use super::traffic::{Call, Decision, Traffic, is_bookmark};
+use super::traffic::{Call, Decision, Phase, Traffic, is_bookmark};
 use crate::api::Api;
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -123,11 +123,14 @@ impl Proxy {
         let (mut head, body) = request.into_parts();
         let body = read_body(body).await?;
 
-        let decision = self.update(|traffic| traffic.decide(&call));
-        match decision {
+        let mut is_stale = false;
+        match self.update(|traffic| traffic.decide(&call)) {
             Decision::Forward => {}
             Decision::FreezeReplica => self.freeze_replica()?,
-            Decision::ListAt(revision) => head.uri = at_revision(&head.uri, revision)?,
+            Decision::ListAt(revision) => {
+                is_stale = self.has_changed_since(&head.uri, revision)?;
+                head.uri = at_revision(&head.uri, revision)?;
+            }
             Decision::Disconnect => return self.disconnect().await,
             Decision::Conflict => return refusal(409, "Conflict", "the object has been modified"),
             Decision::Expired => return refusal(410, "Expired", "too old resource version"),
@@ -143,7 +146,7 @@ impl Proxy {
             return Ok(response.map(BodyExt::boxed_unsync));
         }
 
-        if matches!(decision, Decision::ListAt(_)) {
+        if is_stale {
             self.update(Traffic::count_hit);
         }
         self.relay(&call, response).await
@@ -156,6 +159,16 @@ impl Proxy {
         }
 
         Ok(())
+    }
+
+    /// Compares whole lists, although the operator may have asked for a page.
+    fn has_changed_since(&self, list: &Uri, revision: u64) -> Result<bool> {
+        let selectors = list.query().unwrap_or_default().split('&').filter(|pair| pair.contains("Selector="));
+        let current: Uri = format!("{}?{}", list.path(), selectors.collect::<Vec<_>>().join("&")).parse()?;
+        let earlier = at_revision(&current, revision)?;
+
+        let objects = |uri: &Uri| self.administrator.get(&uri.to_string()).map(|mut list| list["items"].take()).ok();
+        Ok(tokio::task::block_in_place(|| objects(&earlier) != objects(&current)))
     }
 
     async fn forward(&self, mut request: Request<Body>) -> Result<Response<Body>> {
@@ -234,7 +247,11 @@ impl Watch {
         // A withheld bookmark would pass for an effect of the fault.
         let is_event = || !frame.as_ref().ok().and_then(Frame::data_ref).is_some_and(|bytes| is_bookmark(bytes));
         if self.proxy.update(|traffic| traffic.withholds(id)) && is_event() {
-            self.proxy.update(Traffic::count_withheld);
+            self.proxy.update(|traffic| {
+                if traffic.phase() == Some(Phase::Active) {
+                    traffic.count_hit();
+                }
+            });
             self.proxy.wait_until(move |traffic| !traffic.withholds(id)).await;
         }
 

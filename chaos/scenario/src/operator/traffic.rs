@@ -107,8 +107,6 @@ pub(super) struct Injection {
     pub(super) trigger: Option<String>,
     /// Requests or watches that it has affected.
     pub(super) hits: usize,
-    /// Of `staleReads`: the replica has missed an event that the operator watches.
-    pub(super) has_lagged: bool,
     pub(super) stale_revision: Option<u64>,
 }
 
@@ -156,7 +154,6 @@ impl Traffic {
             writes: 0,
             trigger: None,
             hits: 0,
-            has_lagged: false,
             stale_revision,
         });
 
@@ -325,14 +322,6 @@ impl Traffic {
     pub(super) fn count_hit(&mut self) {
         if let Some(injection) = &mut self.injection {
             injection.hits += 1;
-        }
-    }
-
-    pub(super) fn count_withheld(&mut self) {
-        match &mut self.injection {
-            Some(injection) if injection.phase == Phase::ServingStale => injection.has_lagged = true,
-            Some(injection) if injection.phase == Phase::Active => injection.hits += 1,
-            _ => {}
         }
     }
 
