@@ -33,6 +33,8 @@ pub(super) const UNTIL_DELETED: &str = "until=deleted";
 const UNTIL_FOUND: &str = "until=found";
 /// And while it succeeds, as one does that a new policy is about to refuse.
 const UNTIL_REFUSED: &str = "until=refused";
+/// Likewise: the request is repeated while the object exists.
+pub(super) const UNTIL_GONE: &str = "until=gone";
 
 /// A server, as each of the [`Who`] sees it.
 pub(super) struct Clients {
@@ -106,9 +108,9 @@ impl Clients {
         };
         loop {
             let answer = self.exchange(case, &chosen.fill(&case.path), body.clone()).await?;
-            let is_early = |code: u16, mark: &str| answer["status"] == code && case.path.contains(mark);
             // kube-apiserver answers 429 while it fills the cache of a new resource.
-            if !is_early(404, UNTIL_FOUND) && !is_early(429, UNTIL_FOUND) && !is_early(201, UNTIL_REFUSED) {
+            let early = [(404, UNTIL_FOUND), (429, UNTIL_FOUND), (201, UNTIL_REFUSED), (200, UNTIL_GONE)];
+            if !early.iter().any(|(code, mark)| answer["status"] == *code && case.path.contains(mark)) {
                 return Ok(answer);
             }
         }

@@ -172,9 +172,14 @@ impl<'a> Target<'a> {
 
     /// Whatever holds the object: a grace period, finalizers.
     fn removal(&self) -> Vec<Case> {
+        let table = Case::get("get as a table after the deletion", &self.path).query("includeObject=None");
+        // Both servers finalize a definition in the background.
+        let is_definition = self.object["kind"] == "CustomResourceDefinition";
+        let table = if is_definition { table.query(super::exchange::UNTIL_GONE) } else { table };
+
         let mut cases = vec![
             Case::delete("delete", &self.path, &json!({})),
-            Case::get("get as a table after the deletion", &self.path).query("includeObject=None").accept(TABLE),
+            table.accept(TABLE),
             Case::patch("remove the finalizers", &self.path, MERGE, &json!({"metadata": {"finalizers": null}})),
         ];
         if self.kind.subresource("finalize").is_some() {
