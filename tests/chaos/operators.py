@@ -271,6 +271,7 @@ def seeded_bugs():
 def correct_operator():
     with sample() as folder:
         assert chaos(folder, 0, "explore", "lifecycle.yaml", BUDGET) == {}
+        assert "bootstrap-token" not in (folder / "report.xml").read_text()
 
 
 run_tests(local_webhook, bad_input, interrupted, without_root, in_pods, page, seeded_bugs, correct_operator)

@@ -39,6 +39,7 @@ use crate::world::World;
 const FABRIC_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 31, 0, 1);
 /// Below `TMPDIR`, where controller-runtime looks by default.
 const WEBHOOK_CERTIFICATES: &str = "k8s-webhook-server/serving-certs";
+const BOOTSTRAP_TOKEN: &str = "bootstrap.kubernetes.io/token";
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const TICK: Duration = Duration::from_millis(50);
 
@@ -292,7 +293,14 @@ impl Operator {
             objects.insert(resource, listed);
         }
 
+        // The cluster's own token expires at another time in each trial, but not in two that start together.
         let traffic = self.proxy.traffic.lock();
+        if let Some(secrets) = objects.get_mut("secrets") {
+            secrets.retain(|secret| {
+                secret["type"] != BOOTSTRAP_TOKEN || traffic.created.contains_key(text(secret, "/metadata/uid"))
+            });
+        }
+
         Ok(State { objects, created: traffic.created.clone(), deleted: traffic.deleted.clone() })
     }
 }
