@@ -87,7 +87,8 @@ fn an_object_counts_as_deleted_once() {
 fn only_a_lone_bookmark_passes_a_stall() {
     let bookmark = "{\"type\":\"BOOKMARK\",\"object\":{}}\n";
     let added = "{\"type\":\"ADDED\",\"object\":{}}\n";
-    let (proto_bookmark, proto_added) = ("\0\0\0\x0a\x0a\x08BOOKMARK", "\0\0\0\x07\x0a\x05ADDED");
+    let proto_bookmark = "\0\0\0\x0a\x0a\x08BOOKMARK";
+    let proto_added = "\0\0\0\x07\x0a\x05ADDED";
 
     for (bookmark, added) in [(bookmark, added), (proto_bookmark, proto_added)] {
         assert!(is_bookmark(bookmark.as_bytes()));
