@@ -161,14 +161,16 @@ impl Proxy {
         Ok(())
     }
 
-    /// Compares whole lists, although the operator may have asked for a page.
+    /// Compares whole lists, although the operator may have asked for a page. A list that fails proves no change.
     fn has_changed_since(&self, list: &Uri, revision: u64) -> Result<bool> {
         let selectors = list.query().unwrap_or_default().split('&').filter(|pair| pair.contains("Selector="));
         let current: Uri = format!("{}?{}", list.path(), selectors.collect::<Vec<_>>().join("&")).parse()?;
         let earlier = at_revision(&current, revision)?;
 
         let objects = |uri: &Uri| self.administrator.get(&uri.to_string()).map(|mut list| list["items"].take()).ok();
-        Ok(tokio::task::block_in_place(|| objects(&earlier) != objects(&current)))
+        let both = tokio::task::block_in_place(|| objects(&earlier).zip(objects(&current)));
+
+        Ok(both.is_some_and(|(earlier, current)| earlier != current))
     }
 
     async fn forward(&self, mut request: Request<Body>) -> Result<Response<Body>> {
@@ -246,7 +248,8 @@ impl Watch {
 
         // A withheld bookmark would pass for an effect of the fault.
         let is_event = || !frame.as_ref().ok().and_then(Frame::data_ref).is_some_and(|bytes| is_bookmark(bytes));
-        if self.proxy.update(|traffic| traffic.withholds(id)) && is_event() {
+        let is_withheld = self.proxy.traffic.lock().withholds(id);
+        if is_withheld && is_event() {
             self.proxy.update(|traffic| {
                 if traffic.phase() == Some(Phase::Active) {
                     traffic.count_hit();
