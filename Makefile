@@ -6,6 +6,9 @@ unexport CARGO
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 # Optimised programs: for users, figures and long runs.
 BUILT = $(TARGET)/release
+# Once `make pgo` has recorded a profile, all optimised builds use it.
+PGO = $(TARGET)/pgo
+PROFILED = $(addprefix --config ,$(abspath $(wildcard $(PGO)/use.toml)))
 # The demo, tests and edits: what plain `cargo build` makes.
 QUICK = $(TARGET)/debug
 cargo = $(CARGO) $(1) --locked
@@ -52,7 +55,10 @@ setup-build setup-dist setup-demo:
 	@tests/setup $(@:setup-%=%)
 
 build: setup-build ## Build what users run, optimised: quorate and quorate-chaos
-	$(call cargo,build) --release $(FEATURES) -p quorate -p quorate-chaos --bins
+	$(call cargo,build) --release $(PROFILED) $(FEATURES) -p quorate -p quorate-chaos --bins
+
+pgo: root ## Record which code a cluster runs most; later optimised builds use that profile (x86-64; compiles everything again)
+	CARGO="$(CARGO)" bench/pgo $(PGO)
 
 # Other builds export ARCH too, so only the command line's counts.
 CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --print-architecture),$(ARCH)))
@@ -70,7 +76,7 @@ image: setup-dist build ## Pack quorate as a container image, for the federation
 	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
 
 tools: setup ## Build all programs optimised, those of benchmarks and long tests too
-	$(call cargo,build) --release --workspace --bins --examples
+	$(call cargo,build) --release $(PROFILED) --workspace --bins --examples
 
 programs: setup rocksdb ## Build all programs quickly, for the tests
 	$(call cargo,build) --bins
@@ -182,7 +188,7 @@ simulation-control-plane-long: build ## The same, optimised, with SEEDS=N (2,000
 
 # The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
 seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulations must find
-	$(call cargo,test) --release $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
+	$(call cargo,test) --release $(PROFILED) $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
 
 chaos_for = $(BUILT)/quorate-chaos run --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),$(1))) --seed $(or $(SEED),$$RANDOM)
 chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same for MINUTES=N or HOURS=N, drawn from SEED=N
@@ -225,7 +231,7 @@ scenarios-long: root programs ## Every other fault of scenarios, interrupted run
 	unshare --net python3 -B tests/chaos/rehearsal.py $(QUICK)
 	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
 
-scenarios-operators: root build ## API faults, `explore` on six seeded bugs, and docs/test-your-operator.md (needs Go and Helm)
+scenarios-operators: root build ## API faults, `explore` on six seeded bugs, and docs/testing/test-your-operator.md (needs Go and Helm)
 	python3 -B tests/chaos/operators.py $(BUILT)
 
 chaos-federation: root build ## The long forms of the federation scenarios
@@ -334,7 +340,7 @@ cost: setup-build ## Instructions, allocations, store reads and bytes written fo
 	@bench/cost/run $(COMMIT)
 
 bench: root tools ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
-	CARGO="$(CARGO)" bench/run $(if $(PEER),--peer)
+	CARGO="$(CARGO) $(PROFILED)" bench/run $(if $(PEER),--peer)
 
 bench-api: root tools ## The API server beside kube-apiserver and etcd (needs Go; compiles them once)
 	bench/api $(TARGET)/bench-api.md
@@ -374,7 +380,7 @@ bench-node: root build ## Pod start and exit beside the kubelet; memory and the 
 	tests/node/run figures $(BUILT)/quorate
 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
-	CARGO="$(CARGO)" bench/store $(TARGET)/bench-store.md
+	CARGO="$(CARGO) $(PROFILED)" bench/store $(TARGET)/bench-store.md
 
 bench-karmada: root build ## A hub beside Karmada on the same member clusters: SAMPLES=N, RATE=N, OBJECTS=N (needs Go)
 	tests/peers/karmada/build

@@ -70,7 +70,7 @@ impl VolumeBucket {
         key_id(&self.secrets[0])
     }
 
-    /// docs/volume-backups.md repeats this derivation with `openssl`.
+    /// docs/operations/volume-backups.md repeats this derivation with `openssl`.
     pub fn password(&self, key: &str, volume: &str) -> anyhow::Result<String> {
         let secret = self.secrets.iter().find(|secret| key_id(secret) == key);
         let secret = secret.context("the backup needs an earlier recovery key; add it to the file of keys")?;

@@ -1,4 +1,4 @@
-# The federation agent as a pod of a member cluster. See docs/federation-members.md.
+# The federation agent as a pod of a member cluster. See docs/federation/members.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: quorate-federation}

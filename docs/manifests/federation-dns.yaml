@@ -1,4 +1,4 @@
-# The name server of the global zones, behind a load balancer of one member. See docs/federation-global-names.md.
+# The name server of the global zones, behind a load balancer of one member. See docs/federation/global-names.md.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {namespace: kube-system, name: quorate-federation-dns}

@@ -1,4 +1,4 @@
-# Restricts the node ports of exports in an upstream Kubernetes member. See docs/federation-services.md.
+# Restricts the node ports of exports in an upstream Kubernetes member. See docs/federation/services.md.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {namespace: kube-system, name: quorate-federation-firewall}

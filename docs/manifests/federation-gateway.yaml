@@ -1,5 +1,5 @@
 # Traefik as the Gateway gateway/traefik of one member cluster, for the HTTPRoutes of all namespaces.
-# It needs the Gateway API's standard definitions. See docs/federation-gateway.md.
+# It needs the Gateway API's standard definitions. See docs/federation/gateway.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: gateway}

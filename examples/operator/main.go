@@ -1,5 +1,5 @@
 // Command database-operator is a small operator on controller-runtime, with six bugs that can be switched on.
-// None of them shows in a run without faults. docs/test-your-operator.md finds them.
+// None of them shows in a run without faults. docs/testing/test-your-operator.md finds them.
 package main
 
 import (

@@ -1,5 +1,5 @@
 # PostgreSQL under Patroni, one server in each zone. Patroni keeps its leader lock in the Endpoints `db`.
-# docs/zone-survival.md explains the example, and creates its namespace and its Secret.
+# docs/applications/zone-survival.md explains the example, and creates its namespace and its Secret.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: db, namespace: shop}

@@ -2,7 +2,7 @@
 //!
 //! Placement moves an at-most-one copy like any other. Safety comes from the nodes, which run a marked pod only while
 //! they hold its Lease, and from the arbiter, which grants it to another cluster only after it has expired.
-//! `docs/federation-fencing.md` states the guarantee and its assumptions.
+//! `docs/federation/fencing.md` states the guarantee and its assumptions.
 
 pub mod arbiter;
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::flags::duration;
 
-const HEADING: &str = "Identity and access (docs/security.md)";
+const HEADING: &str = "Identity and access (docs/security/README.md)";
 const WEBHOOK: &str = "Webhook";
 const MODES: [&str; 5] = ["Node", "RBAC", WEBHOOK, "AlwaysAllow", "AlwaysDeny"];
 

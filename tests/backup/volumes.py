@@ -30,7 +30,7 @@ from volumes_cluster import (
     workload,
 )
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/volume-backups.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs/operations/volume-backups.md"
 MEGABYTES = int(os.environ.get("MEGABYTES", "15"))
 MEGABYTES_PER_SCALE = 15
 MARK = b"q7Zk3xPv9WbY"

@@ -245,7 +245,7 @@ def in_pods():
 
 def page():
     """Each `sh` block prints the `text` block after it, in which `...` stands for any lines."""
-    blocks = re.findall(r"```sh\n(.*?)```\n```text\n(.*?)```", (ROOT / "docs/test-your-operator.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```sh\n(.*?)```\n```text\n(.*?)```", (ROOT / "docs/testing/test-your-operator.md").read_text(), re.DOTALL)
     script = "".join(f"{commands}echo ===\n" for commands, _ in blocks).replace(" explore ", f" explore {BUDGET} ")
 
     with sample(build=False) as folder:

@@ -1,4 +1,4 @@
-"""Moves a running cluster from etcd and upstream's control plane to `quorate server`, as docs/migration.md says.
+"""Moves a running cluster from etcd and upstream's control plane to `quorate server`, as docs/cluster/migration.md says.
 
 Its kubelet and its pods must go on without a restart.
 """

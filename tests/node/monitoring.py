@@ -177,7 +177,7 @@ def check_names():
     served = {name: job for name, job in names.items() if job != "-"}
     holds(*(f'{name}{{job="{job}"}}' for name, job in served.items()))
     for name in names.keys() - served.keys():
-        assert not query(name) and f"`{name}`" in (ROOT / "docs/monitoring.md").read_text(), name
+        assert not query(name) and f"`{name}`" in (ROOT / "docs/operations/monitoring.md").read_text(), name
     print(f"monitoring: Prometheus has {len(served)} of the mixin's {len(names)} metrics")
     own = '{job=~"apiserver|kube.+",__name__!~"process_.*|scrape_.*|up|kubernetes_build_info|rest_client_.*"}'
     twice = query(f'count by (__name__) (count by (__name__, job) ({own})) > 1')

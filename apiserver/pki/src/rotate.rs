@@ -1,5 +1,5 @@
 //! Replacing the three authorities by overlap, in three steps on a pki directory. Members of two successive steps
-//! believe each other, so they can be restarted one by one after each (docs/certificates.md).
+//! believe each other, so they can be restarted one by one after each (docs/security/certificates.md).
 //!
 //! `NAME.crt` holds every root that is believed, and the one that belongs to `NAME.key` signs. A step that was cut off
 //! leaves a directory that can be used, and is finished by doing it again.

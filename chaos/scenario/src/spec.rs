@@ -1,4 +1,4 @@
-//! A scenario file, read. `docs/chaos.md` describes the format.
+//! A scenario file, read. `docs/testing/chaos.md` describes the format.
 
 pub(crate) mod expectation;
 pub(crate) mod load;

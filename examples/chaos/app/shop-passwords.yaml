@@ -1,4 +1,4 @@
-# For the scenario's own cluster only. docs/zone-survival.md creates random passwords.
+# For the scenario's own cluster only. docs/applications/zone-survival.md creates random passwords.
 apiVersion: v1
 kind: Secret
 metadata: {name: db, namespace: shop}

@@ -104,7 +104,8 @@ pub fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
     }
     Err(OpenError::Config(format!(
         "data directory {path} holds etcd's data, which quorate does not read in place; start etcd on it, run `etcdctl \
-         snapshot save FILE` and `quorate snapshot restore FILE --data-dir NEW` (docs/migration.md), or give this member an empty directory",
+         snapshot save FILE` and `quorate snapshot restore FILE --data-dir NEW` \
+         (docs/cluster/migration.md), or give this member an empty directory",
         path = path.display()
     )))
 }

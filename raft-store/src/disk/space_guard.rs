@@ -1,6 +1,6 @@
 //! Whether the disk has room: what adds to the state is refused early, so that deletes and updates have what is left. Another
 //! program may take that, too: then they go where space and memory were held ahead for them (`disk::ahead`, the buffers of log
-//! and state), and files are written only once there is room again. docs/operations.md tells how far that reaches.
+//! and state), and files are written only once there is room again. See docs/operations/README.md.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

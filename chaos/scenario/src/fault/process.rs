@@ -140,7 +140,7 @@ fn state(pid: i32) -> Option<char> {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.rsplit_once(") ")?.1.chars().next()
 }
 
-/// As `docs/operations.md` describes it: members one at a time and the leader last, then the nodes, each drained first.
+/// As in `docs/operations/upgrading.md`: members one at a time and the leader last, then the nodes, each drained first.
 pub(super) fn upgrade(injection: &Injection<'_>) -> Result<String> {
     let (world, testbed) = (injection.world, injection.world.testbed()?);
     let mut machines = injection.resolve(&injection.fault.target)?;

@@ -64,7 +64,8 @@ impl Members {
         let client = self.each.get(name).with_context(|| format!("member {name} has no API address"))?;
         self.post(client, action.encode()?).await.map_err(|error| match error.code() {
             Some(404) => anyhow::anyhow!(
-                "member {name} runs a release without `quorate upgrade`; upgrade it by hand, as docs/operations.md says"
+                "member {name} runs a release without `quorate upgrade`; upgrade it by hand, as \
+                 docs/operations/upgrading.md says"
             ),
             _ => anyhow::Error::new(error).context(format!("member {name}")),
         })
