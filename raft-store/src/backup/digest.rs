@@ -29,7 +29,7 @@ pub(crate) fn of(view: &dyn View, is_cancelled: &dyn Fn() -> bool) -> Result<Sta
 
     for family in [Family::Current, Family::Counters, Family::Expiry] {
         hash.update(family.name().as_bytes());
-        let mut cursor = view.cursor(family, &[], &[])?;
+        let mut cursor = view.sweep(family, &[], &[])?;
         while let Some((key, value)) = cursor.entry() {
             if is_cancelled() {
                 return Err(DiskError::Io("the store is closing".to_owned()));

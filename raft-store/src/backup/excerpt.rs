@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
 use quorate_env::Random;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use super::proto::{ArchivedEntry, SegmentHeader};
 use super::{BackupError, FindKey, archiver, replay, segment, time_of};
@@ -42,9 +42,14 @@ impl LogMark {
 
     fn of(entry: &ArchivedEntry) -> Self {
         let position = entry.position.unwrap_or_default();
-        let hash = Sha256::new_with_prefix(position.term.to_be_bytes()).chain_update(position.leader.to_be_bytes());
-        let hash = hash.chain_update(entry.body.as_deref().unwrap_or_default()).finalize();
-        Self { index: position.index, checksum: u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()) }
+        let body = entry.body.as_deref().unwrap_or_default();
+        let mut hash = Context::new(&SHA256);
+        for part in [&position.term.to_be_bytes(), &position.leader.to_be_bytes(), body] {
+            hash.update(part);
+        }
+
+        let first_bytes = hash.finish().as_ref().first_chunk().copied().unwrap_or_default();
+        Self { index: position.index, checksum: u64::from_be_bytes(first_bytes) }
     }
 }
 

@@ -131,7 +131,7 @@ fn open(snapshot: &Path, replays: bool) -> Result<Reader, BackupError> {
 fn show_keys(state: &dyn StateDisk, observer: Observer<'_>) -> Result<(), DiskError> {
     let mut from = Bytes::new();
     loop {
-        let records = read(state, |view| save::block(&mut *view.cursor(Family::Current, &from, &[])?))?;
+        let records = read(state, |view| save::block(&mut *view.sweep(Family::Current, &from, &[])?))?;
         let Some(last) = records.last() else { return Ok(()) };
         from = key_after(&last.key);
         for Record { key, value } in records {
@@ -279,7 +279,7 @@ fn shift_all(state: &dyn StateDisk, bump: u64) -> Result<(), DiskError> {
     for family in [Family::Current, Family::Expiry] {
         let mut from = Bytes::new();
         loop {
-            let records = read(state, |view| save::block(&mut *view.cursor(family, &from, &[])?))?;
+            let records = read(state, |view| save::block(&mut *view.sweep(family, &from, &[])?))?;
             let Some(last) = records.last() else { break };
             from = key_after(&last.key);
             state.write(&shifted(family, records, bump)?)?;

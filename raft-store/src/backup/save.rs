@@ -194,7 +194,7 @@ pub(super) fn write(
         send_all(begun, send)?;
         let mut keys = 0;
         for (family, from, to) in contents.spans() {
-            let mut cursor = view.cursor(family, &from, &to)?;
+            let mut cursor = view.sweep(family, &from, &to)?;
             loop {
                 let records = block(&mut *cursor)?;
                 if records.is_empty() {

@@ -153,7 +153,7 @@ impl Survivor {
     fn copy_state(&self, view: &dyn View, target: &dyn StateDisk, wanted: &Restore) -> Result<(), BackupError> {
         let unreadable = |error| OpenError::of_disk(&self.path, error);
         for (family, from, to) in Contents::All.spans().into_iter().filter(|span| span.0 != Family::Dedup) {
-            let mut cursor = view.cursor(family, &from, &to).map_err(unreadable)?;
+            let mut cursor = view.sweep(family, &from, &to).map_err(unreadable)?;
             loop {
                 let records = save::block(&mut *cursor).map_err(unreadable)?;
                 if records.is_empty() {

@@ -23,7 +23,7 @@ impl Walk {
         show: &mut Show<'_>,
     ) -> Result<Option<Family>, DiskError> {
         let Some(family) = Family::ALL.get(self.done).copied() else { return Ok(None) };
-        let mut cursor = view.cursor(family, &self.from, &[])?;
+        let mut cursor = view.sweep(family, &self.from, &[])?;
         let mut seen = 0;
         while let Some((key, value)) = cursor.entry() {
             if seen >= bytes {
