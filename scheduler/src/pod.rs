@@ -1,13 +1,16 @@
 //! What scheduling needs to know of a pod.
 
 mod devices;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_api::requests::{AmountError, HostPort, Resources, host_ports, pod_requests};
 use serde_json::{Map, Value};
 
 pub(crate) use self::devices::{ClaimReference, ContainerRequests, PodDevices};
+pub(crate) use self::sharing::Sharing;
 #[expect(deprecated, reason = "a released path")]
 pub use crate::compat::pod::PodInfo;
 use crate::constraint::{PodAffinity, Spread, Term};
@@ -38,24 +41,24 @@ pub struct Owner {
     pub name: String,
 }
 
-/// The projection of a Pod.
+/// The projection of a Pod. What is in an [`Arc`] is usually equal among replicas; see [`Sharing`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PodData {
     pub(crate) key: PodKey,
     pub(crate) uid: String,
     pub(crate) resource_version: String,
-    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) labels: Arc<BTreeMap<String, String>>,
     pub(crate) scheduler_name: String,
     /// Empty until the pod is bound.
     pub(crate) node_name: String,
-    pub(crate) requests: Resources,
-    pub(crate) assumed_requests: Resources,
+    pub(crate) requests: Arc<Resources>,
+    pub(crate) assumed_requests: Arc<Resources>,
     pub(crate) host_ports: BTreeSet<HostPort>,
     pub(crate) priority: i64,
     pub(crate) gated: bool,
     pub(crate) finished: bool,
     pub(crate) deleting: bool,
-    pub(crate) images: BTreeSet<String>,
+    pub(crate) images: Arc<BTreeSet<String>>,
     /// By whose selector the pod is spread.
     pub(crate) controller: Option<Owner>,
     /// `preemptionPolicy: Never`.
@@ -67,7 +70,7 @@ pub(crate) struct PodData {
     /// None for a pod with neither device claims nor extended resources.
     pub(crate) devices: Option<Box<PodDevices>>,
     /// What the rules about single nodes read in place.
-    pub(crate) spec: Map<String, Value>,
+    pub(crate) spec: Arc<Map<String, Value>>,
 }
 
 impl PodData {
@@ -79,6 +82,8 @@ impl PodData {
         let requests = pod_requests(whole)?;
         let phase = text(pod.pointer("/status/phase"));
         let (namespace, labels) = (text(metadata.get("namespace")), string_map(metadata.get("labels")));
+        let kept = ["nodeSelector", "affinity", "tolerations", "schedulingGroup"];
+        let kept = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone())));
         let info = Self {
             affinity: PodAffinity::from_spec(spec, &namespace),
             spread: Spread::all(spec, &labels),
@@ -86,25 +91,23 @@ impl PodData {
             key: (namespace, text(metadata.get("name"))),
             uid: text(metadata.get("uid")),
             resource_version: text(metadata.get("resourceVersion")),
-            labels,
+            labels: Arc::new(labels),
             scheduler_name: text(spec.get("schedulerName")),
             node_name: text(spec.get("nodeName")),
-            assumed_requests: pod_assumed_requests(whole, &requests)?,
+            assumed_requests: Arc::new(pod_assumed_requests(whole, &requests)?),
             devices: PodDevices::read(pod, &requests).map(Box::new),
-            requests,
+            requests: Arc::new(requests),
             host_ports: host_ports(whole),
             priority: spec.get("priority").and_then(Value::as_i64).unwrap_or(0),
             gated: spec.get("schedulingGates").and_then(Value::as_array).is_some_and(|gates| !gates.is_empty()),
             finished: phase == "Succeeded" || phase == "Failed",
             deleting: metadata.get("deletionTimestamp").is_some(),
-            images: containers(spec).map(|container| text(container.get("image"))).collect(),
+            images: Arc::new(containers(spec).map(|container| text(container.get("image"))).collect()),
             controller: controller(metadata),
             never_preempts: spec.get("preemptionPolicy").and_then(Value::as_str) == Some("Never"),
-            spec: Map::new(),
+            spec: Arc::new(kept.collect()),
         };
-        let kept = ["nodeSelector", "affinity", "tolerations", "schedulingGroup"];
-        let spec = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone()))).collect();
-        if info.key.1.is_empty() { Err(Unreadable::Lacks("name")) } else { Ok(Self { spec, ..info }) }
+        if info.key.1.is_empty() { Err(Unreadable::Lacks("name")) } else { Ok(info) }
     }
 
     /// Whether `other` is another state of this pod that asks for the same: nothing new to decide on.
@@ -142,7 +145,7 @@ impl Term {
     /// Whether the term means `pod`, whose namespace has these labels.
     pub(crate) fn matches(&self, pod: &PodData, namespace_labels: &BTreeMap<String, String>) -> bool {
         (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(namespace_labels))
-            && self.selector.matches(&pod.labels)
+            && self.selector.matches(&*pod.labels)
     }
 }
 
@@ -187,7 +190,7 @@ mod tests {
     fn only_what_rules_read_is_kept() {
         let pod = json!({"metadata": {"name": "a", "namespace": "n"}, "spec": {"containers": [{"image": "i"}], "nodeSelector": {"k": "v"}}});
         let info = PodData::from_json(&pod).unwrap();
-        assert_eq!(Value::Object(info.spec.clone()), json!({"nodeSelector": {"k": "v"}}));
-        assert_eq!(info.images, BTreeSet::from(["i".to_owned()]));
+        assert_eq!(Value::Object((*info.spec).clone()), json!({"nodeSelector": {"k": "v"}}));
+        assert_eq!(*info.images, BTreeSet::from(["i".to_owned()]));
     }
 }

@@ -56,7 +56,7 @@ impl PreemptionState {
         let first = (pod.namespace().to_owned(), String::new());
         let in_namespace = self.budgets.range(first..).take_while(|(key, _)| key.0 == pod.namespace());
         in_namespace.filter(|(_, budget)| {
-            budget.selector.matches(&pod.labels) && !budget.disrupted.contains(&pod.key.1) && !self.is_leaving(pod)
+            budget.selector.matches(&*pod.labels) && !budget.disrupted.contains(&pod.key.1) && !self.is_leaving(pod)
         })
     }
 

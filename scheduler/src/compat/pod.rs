@@ -1,6 +1,7 @@
 //! The released projection of a pod. It has no field for devices, and carries them as JSON in its `spec`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_api::requests::{HostPort, Resources};
 use quorate_reflector::client::{items, text};
@@ -42,30 +43,30 @@ pub struct PodInfo {
     pub spec: Map<String, Value>,
 }
 
-/// Builds either projection from the other's common fields and the given ones.
+/// Builds either projection from the other's common fields and the given ones. `$shared` converts those in an [`Arc`].
 macro_rules! convert {
-    ($pod:ident => $target:ident { $($field:ident),* }) => {
+    ($pod:ident => $target:ident { $($field:ident),* }, $shared:path) => {
         $target {
             key: $pod.key,
             uid: $pod.uid,
             resource_version: $pod.resource_version,
-            labels: $pod.labels,
+            labels: $shared($pod.labels),
             scheduler_name: $pod.scheduler_name,
             node_name: $pod.node_name,
-            requests: $pod.requests,
-            assumed_requests: $pod.assumed_requests,
+            requests: $shared($pod.requests),
+            assumed_requests: $shared($pod.assumed_requests),
             host_ports: $pod.host_ports,
             priority: $pod.priority,
             gated: $pod.gated,
             finished: $pod.finished,
             deleting: $pod.deleting,
-            images: $pod.images,
+            images: $shared($pod.images),
             controller: $pod.controller,
             never_preempts: $pod.never_preempts,
             affinity: $pod.affinity,
             spread: $pod.spread,
             claims: $pod.claims,
-            spec: $pod.spec,
+            spec: $shared($pod.spec),
             $($field),*
         }
     };
@@ -75,15 +76,15 @@ impl PodInfo {
     pub fn from_json(pod: &Value) -> Result<Self, Unreadable> {
         let mut data = PodData::from_json(pod)?;
         if let Some(devices) = &data.devices {
-            data.spec.insert(DEVICES.to_owned(), encode(devices, pod));
+            Arc::make_mut(&mut data.spec).insert(DEVICES.to_owned(), encode(devices, pod));
         }
-        Ok(convert!(data => PodInfo {}))
+        Ok(convert!(data => PodInfo {}, Arc::unwrap_or_clone))
     }
 
     pub(super) fn successor(&self) -> PodData {
         let mut pod = self.clone();
         let devices = pod.spec.remove(DEVICES).map(|devices| Box::new(decode(&devices)));
-        convert!(pod => PodData { devices })
+        convert!(pod => PodData { devices }, Arc::new)
     }
 
     /// Whether `other` is another state of this pod that asks for the same: nothing new to decide on.

@@ -26,7 +26,7 @@ pub(super) fn counts<'a>(view: &ClusterView, pod: &'a PodData) -> Vec<Count<'a>>
     let count = |constraint: &'a Spread| {
         let keys = hard().map(|each| each.topology_key.clone()).collect();
         let tally = view.tally(Query::spread(constraint, pod, keys));
-        Count { constraint, selects_itself: constraint.selector.matches(&pod.labels), tally }
+        Count { constraint, selects_itself: constraint.selector.matches(&*pod.labels), tally }
     };
     hard().map(count).collect()
 }

@@ -1,6 +1,7 @@
 //! The zones or racks in which a gang that must stay in one is tried.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_api::requests::PODS;
 use serde_json::json;
@@ -46,7 +47,7 @@ impl Topology {
 /// The pod with a node selector for the domain.
 pub(crate) fn confine(pod: &PodData, key: &str, domain: &str) -> PodData {
     let mut pod = pod.clone();
-    let selector = pod.spec.entry("nodeSelector").or_insert_with(|| json!({}));
+    let selector = Arc::make_mut(&mut pod.spec).entry("nodeSelector").or_insert_with(|| json!({}));
     // No label has a value with a space, so a pod that selects another domain fits nowhere.
     selector[key] = if selector[key].as_str().is_none_or(|own| own == domain) { domain } else { " " }.into();
     pod

@@ -1,6 +1,7 @@
 //! One reading of the cluster: the scheduler's view, and what decides whether a pod may be moved.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -132,7 +133,7 @@ impl Cluster {
         for (key, _) in self.facts.pods.iter().filter(|(_, pod)| pod.may_be_resized && pod.pinned.is_none()) {
             let Some(mut pod) = self.view.placed(key).cloned() else { continue };
             if let Some(requests) = owner_of(&pod).and_then(|owner| self.facts.template_requests.get(&owner)) {
-                pod.requests.raise_to(requests);
+                Arc::make_mut(&mut pod.requests).raise_to(requests);
                 self.view.put_pod(pod);
             }
         }

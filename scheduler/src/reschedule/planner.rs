@@ -158,7 +158,7 @@ impl<'a> Planner<'a> {
         }
         let in_namespace =
             facts.budgets.range((pod.key.0.clone(), String::new())..).take_while(|(key, _)| key.0 == pod.key.0);
-        let mut covering = in_namespace.filter(|(_, budget)| budget.selector.matches(&pod.labels));
+        let mut covering = in_namespace.filter(|(_, budget)| budget.selector.matches(&*pod.labels));
         let Some((key, budget)) = covering.next() else { return Ok(None) };
         let spent = self.spent.get(key).copied().unwrap_or(0);
         if covering.next().is_some() {

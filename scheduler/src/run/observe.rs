@@ -23,7 +23,7 @@ use super::preempt::Observed;
 use crate::api::key;
 use crate::devices::Kind as DeviceKind;
 use crate::node::NodeInfo;
-use crate::pod::{PodData, PodKey, Unreadable, string_map};
+use crate::pod::{PodData, PodKey, Sharing, Unreadable, string_map};
 use crate::preemption_state::Budget;
 use crate::storage::{Kind, Update};
 use crate::view::{Claim, OwnerKind, Source};
@@ -193,8 +193,9 @@ async fn watch(
     let mut events = progress.watcher(api, watcher::Config::default(), AS_VALUE);
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let mut listed = Vec::new();
+    let mut sharing = Sharing::default();
     while let Some(event) = events.next().await {
-        let told = match event {
+        let mut told = match event {
             Ok(event) => {
                 // `Init` precedes every attempt to list, also one that fails.
                 if !matches!(event, Event::Init) {
@@ -208,6 +209,9 @@ async fn watch(
                 None
             }
         };
+        if let Some(Input { cause: Some(Change::Pod(pod)), .. }) = &mut told {
+            sharing.share(pod);
+        }
         if let Some(input) = told
             && inputs.send(input).await.is_err()
         {

@@ -142,7 +142,7 @@ async fn a_pod_of_the_same_name_is_another_pod() {
     assert_eq!(stage.decide(), 0);
     // The deletion in between was not told.
     let mut reborn = pod("x", "new", "", "5");
-    reborn.requests.set(CPU, 1000);
+    Arc::make_mut(&mut reborn.requests).set(CPU, 1000);
     stage.learn(reborn);
     stage.pass(Duration::from_secs(2)).await;
     assert_eq!((stage.decide(), stage.free()), (2, 0));
@@ -154,7 +154,7 @@ async fn what_frees_a_waiting_pod_wakes_it() {
     let mut stage = stage(client(|_| None));
     stage.learn(pod("x", "x", "n", "1"));
     let mut seeker = pod("seeker", "seeker", "", "2");
-    seeker.requests.set(CPU, 500);
+    Arc::make_mut(&mut seeker.requests).set(CPU, 500);
     let wanted = json!({"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
         {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "wanted"}}}]}}});
     seeker.affinity = crate::constraint::PodAffinity::from_spec(wanted.as_object().unwrap(), "a");
@@ -164,7 +164,7 @@ async fn what_frees_a_waiting_pod_wakes_it() {
     assert_eq!(stage.decide(), 0);
     stage.pass(Duration::from_secs(20)).await;
     let relabelled =
-        PodData { labels: BTreeMap::from([("app".to_owned(), "wanted".to_owned())]), ..pod("x", "x", "n", "3") };
+        PodData { labels: BTreeMap::from([("app".to_owned(), "wanted".to_owned())]).into(), ..pod("x", "x", "n", "3") };
     stage.learn(relabelled);
     assert_eq!(stage.decide(), 1);
     stage.close().await;

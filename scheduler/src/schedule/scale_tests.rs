@@ -200,7 +200,7 @@ fn images_count_by_size_and_by_the_share_of_nodes_that_have_them() {
     view.put_image_size("r.example/small:1", 40 << 20);
     let locality = PLUGINS.iter().find(|score| score.name == "ImageLocality").unwrap();
     let rate = |image: &str| {
-        let pod = PodData { images: [image.to_owned()].into(), ..pod("p", "", 1, json!({})) };
+        let pod = PodData { images: BTreeSet::from([image.to_owned()]).into(), ..pod("p", "", 1, json!({})) };
         (locality.score)(&view, &pod, &view.node_refs().collect::<Vec<_>>())
     };
     assert_eq!([rate("big"), rate("r.example/small:1")], [[48, 48, 0, 0], [0; 4]]);

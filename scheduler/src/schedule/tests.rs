@@ -118,7 +118,7 @@ fn a_controllers_pods_spread_over_zones() {
     let owned = |name: &str| {
         let owner = Owner { api_version: "apps/v1".into(), kind: "StatefulSet".into(), name: "set".into() };
         let labels = [("app", "a"), ("statefulset.kubernetes.io/pod-name", name)];
-        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let labels = BTreeMap::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned()))).into();
         PodData { controller: Some(owner), labels, ..pod(name, "100m", &json!({})) }
     };
     let mut zones = Vec::new();
@@ -145,7 +145,7 @@ fn empty_and_preferred_nodes_win() {
 fn services_spread_pods_without_an_owner() {
     let mut nodes = view(vec![node("a", "8", &json!({"zone": "a"})), node("b", "8", &json!({"zone": "b"}))]);
     place(&mut nodes, pod("first", "100m", &json!({})), "a");
-    place(&mut nodes, PodData { labels: BTreeMap::new(), ..pod("other", "2", &json!({})) }, "b");
+    place(&mut nodes, PodData { labels: BTreeMap::new().into(), ..pod("other", "2", &json!({})) }, "b");
     assert_eq!(choice(&nodes, &pod("second", "100m", &json!({}))), "a", "the emptier node");
     let selector = json!({"app": "a"});
     nodes.put_service(("default".to_owned(), "web".to_owned()), Some(&selector));
@@ -176,7 +176,7 @@ fn terms_reach_the_namespaces_they_select() {
         (json!({"namespaces": ["other"], "namespaceSelector": {"matchLabels": {"team": "red"}}}), true),
     ] {
         // A pod that its own term does not select cannot be the first of its group.
-        let seeker = PodData { labels: BTreeMap::new(), ..pod("p", "1", &near("podAffinity", &term)) };
+        let seeker = PodData { labels: BTreeMap::new().into(), ..pod("p", "1", &near("podAffinity", &term)) };
         assert_eq!(choice(&nodes, &seeker) == "n", found, "{term}");
         let shunner = pod("p", "1", &near("podAntiAffinity", &term));
         assert_eq!(choice(&nodes, &shunner) == "n", !found, "{term}");
@@ -188,7 +188,7 @@ fn a_match_of_affinity_matches_every_term() {
     let mut nodes = view(vec![node("n", "4", &json!({}))]);
     for (name, label) in [("x", "a"), ("y", "b")] {
         let labels = BTreeMap::from([(label.to_owned(), String::new())]);
-        place(&mut nodes, PodData { labels, ..pod(name, "1", &json!({})) }, "n");
+        place(&mut nodes, PodData { labels: labels.into(), ..pod(name, "1", &json!({})) }, "n");
     }
     let term =
         |label: &str| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {label: ""}}});
@@ -220,7 +220,7 @@ fn inclusion_policies_say_which_nodes_count() {
     assert_eq!(choice(&nodes, &pod("p", "1", &spread(&honoring))), "a");
     // Only pods of the same version count.
     let versioned = PodData {
-        labels: BTreeMap::from([("app".into(), "a".into()), ("v".into(), "2".into())]),
+        labels: BTreeMap::from([("app".into(), "a".into()), ("v".into(), "2".into())]).into(),
         ..pod("p", "1", &json!({}))
     };
     let keyed = json!({"nodeAffinityPolicy": "Ignore", "matchLabelKeys": ["v"]});

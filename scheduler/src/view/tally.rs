@@ -29,7 +29,7 @@ type Labels = BTreeMap<String, String>;
 #[derive(Debug, PartialEq)]
 pub(crate) enum Query {
     /// The pods that a spread constraint selects, on the eligible nodes that have all of `keys`.
-    Spread { constraint: Spread, namespace: String, keys: Vec<String>, spec: Map<String, Value> },
+    Spread { constraint: Spread, namespace: String, keys: Vec<String>, spec: Arc<Map<String, Value>> },
     /// The pods that all of the terms select.
     Terms { terms: Vec<Term>, key: String },
 }
@@ -109,7 +109,7 @@ fn is_selected(constraint: &Spread, namespace: &str, other: &PodData) -> bool {
     other.namespace() == namespace
         && !other.deleting
         && !constraint.selector.is_everything()
-        && constraint.selector.matches(&other.labels)
+        && constraint.selector.matches(&*other.labels)
 }
 
 /// Keeps no zeros. Returns the old count.
@@ -313,7 +313,7 @@ impl Index {
                 Arc::make_mut(counts).add(place.symbols.get(domain), delta);
             }
         }
-        for (key, value) in &pod.labels {
+        for (key, value) in &*pod.labels {
             let entry = (label_hash(key, value), place.slot);
             let count = self.by_label.entry(entry).or_default();
             *count += delta;
