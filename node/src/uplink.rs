@@ -29,6 +29,7 @@ use tower::BoxError;
 
 use self::link::Link;
 use crate::balancer::pool::Pool;
+use crate::network::member_feed;
 
 /// A request waits for a connection for this long, and fails then.
 const CONNECTION_WAIT: Duration = Duration::from_secs(2);
@@ -65,7 +66,8 @@ struct Uplink {
     members_digest: Mutex<Option<HeaderValue>>,
     /// The last list of members, by its digest.
     members: Mutex<Option<(HeaderValue, Bytes)>>,
-    /// Watches wait until then: the nodes that have lost their member together return with their heartbeats first.
+    /// Watches wait until then: the nodes that have lost their member together return with their heartbeats first, and
+    /// with the feed of endpoints, on which running pods depend.
     watches_from: Mutex<Option<Instant>>,
 }
 
@@ -109,7 +111,8 @@ impl Uplink {
     async fn send(&self, request: Request<Body>) -> Result<Answer, BoxError> {
         let mut link = self.usable_link().await?;
         let watches_from = *self.watches_from.lock();
-        if let Some(from) = watches_from.filter(|from| *from > self.env.clock.now() && link::is_watch(&request)) {
+        let can_wait = link::is_watch(&request) && request.uri().path() != member_feed::NETWORK;
+        if let Some(from) = watches_from.filter(|from| can_wait && *from > self.env.clock.now()) {
             self.env.clock.sleep_until(from).await;
             link = self.usable_link().await?;
         }

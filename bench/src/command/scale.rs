@@ -79,9 +79,16 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
 async fn measure(flags: &Flags, pool: &Pool, nodes: &Nodes, report: &mut Report) -> Result<()> {
     if let Some(log) = flags.simulator_log.as_ref().filter(|_| flags.restarted) {
         let mut reads = Latencies::default();
+        let returned = async {
+            let started = Instant::now();
+            report.add("all nodes have their feed again", endpoints::change(pool, log, 0).await?.as_secs_f64(), "s");
+            outage::await_watches(pool, flags.nodes).await?;
+            report.add("all nodes watch their pods again", started.elapsed().as_secs_f64(), "s");
+            anyhow::Ok(())
+        };
         tokio::select! {
             failed = outage::probe(pool, &mut reads) => failed?,
-            took = endpoints::change(pool, log, 0) => report.add("all nodes have their feed again", took?.as_secs_f64(), "s"),
+            returned = returned => returned?,
         }
         report.add("an administrator's reads meanwhile: p99", reads.percentile(99), "ms");
     }

@@ -22,8 +22,8 @@ const PAUSE_JITTER: f64 = 0.2;
 /// return over it.
 const HURRIED_PART: u32 = 30;
 const HURRIED_MIN: Duration = Duration::from_millis(50);
-/// Their watches are spread over this many times as long.
-const WATCHES_SPREAD: u32 = 6;
+/// Their watches follow after that time, and are spread over this many times as long.
+const WATCHES_SPREAD: u32 = 5;
 /// The wait for a handshake doubles up to this while no member can be reached: they may be busy with other nodes' handshakes.
 const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(12);
 /// What is under way on a connection that still works has this long to finish after it was replaced.
@@ -247,9 +247,9 @@ impl Keeper {
         self.postpone_rebalance();
         let member = link.target.member.clone();
         if self.uplink.link.borrow().is_some() && (grace.is_zero() || self.current().is_none()) {
-            let (env, spread) = (&self.uplink.env, self.hurried().saturating_sub(HURRIED_MIN) * WATCHES_SPREAD);
-            *self.uplink.watches_from.lock() =
-                Some(env.clock.now() + env.random.jitter(spread, 1.0).saturating_sub(spread));
+            let env = &self.uplink.env;
+            let wait = env.random.jitter(self.hurried().saturating_sub(HURRIED_MIN), WATCHES_SPREAD.into());
+            *self.uplink.watches_from.lock() = Some(env.clock.now() + wait);
         }
         if let Some(old) = self.uplink.link.send_replace(Some(Arc::new(link))) {
             if old.target.member != member {

@@ -14,6 +14,7 @@ use crate::report::Report;
 use crate::watch::Watch;
 
 const RETRY: Duration = Duration::from_millis(10);
+const METRICS_PERIOD: Duration = Duration::from_secs(1);
 const PROBE_PERIOD: Duration = Duration::from_millis(100);
 
 /// `pool` is connected to a follower.
@@ -32,6 +33,27 @@ pub(super) async fn time_first_binding(pool: &Pool, leader: u32, report: &mut Re
     while bound.next::<IgnoredAny, IgnoredAny>(ANSWER_DEADLINE).await?.is_empty() {}
     report.add("leader killed to first binding", killed.elapsed().as_secs_f64(), "s");
     Ok(())
+}
+
+/// Waits until each of `nodes` watches its pods again.
+#[expect(clippy::disallowed_methods, reason = "it measures real time")]
+pub(super) async fn await_watches(pool: &Pool, nodes: usize) -> Result<()> {
+    let started = Instant::now();
+    let is_of_pods = |line: &&str| line.starts_with("apiserver_longrunning_requests{") && line.contains("\"pods\"");
+
+    loop {
+        let metrics = pool.get("/metrics").await?.text();
+        let counts =
+            metrics.lines().filter(is_of_pods).filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok());
+        let open: usize = counts.sum();
+        // The member's own few watches count too, so the last nodes may be missed.
+        if open >= nodes {
+            return Ok(());
+        }
+
+        ensure!(started.elapsed() < ANSWER_DEADLINE * 5, "only {open} of {nodes} nodes watch their pods");
+        tokio::time::sleep(METRICS_PERIOD).await;
+    }
 }
 
 /// An administrator's reads, until the future is dropped.

@@ -147,3 +147,21 @@ async fn probes_are_skipped_while_renewals_confirm_the_last_one() {
         assert!(seconds.contains(&rested), "{renewal}: {rested} s");
     }
 }
+
+#[tokio::test]
+async fn after_the_loss_of_a_crowded_member_the_feed_returns_before_the_watches() {
+    let mut rig = Rig::connected(PAUSE_MAX, 1).await;
+    rig.keeper.current().unwrap().closed.cancel();
+    assert!(rig.keeper.check().await);
+
+    let uplink = &rig.keeper.uplink;
+    let watch = |path: &str| {
+        uplink.send(http::Request::get(format!("{path}?watch=true")).body(kube::client::Body::empty()).unwrap())
+    };
+    let first = tokio::select! {
+        biased;
+        _ = watch("/api/v1/pods") => "pods",
+        feed = watch(crate::network::member_feed::NETWORK) => feed.map(|_| "feed").unwrap(),
+    };
+    assert_eq!((first, rig.members[0].probes.load(Ordering::Relaxed)), ("feed", 3));
+}
