@@ -163,7 +163,7 @@ struct Manager {
     listing: Option<BTreeSet<String>>,
     shared: Arc<Shared>,
     /// As the API has shown it last.
-    node: Option<Node>,
+    node: Option<Box<Node>>,
     fleet: Option<OwnNode>,
     /// New pods of a list: those that were here before come first, and those that are gone go.
     unjudged: Vec<Pod>,
@@ -182,9 +182,7 @@ impl Manager {
     ) {
         let period = if self.fleet.is_some() { FLEET_RELIST_PERIOD } else { RELIST_PERIOD };
         let mut events = match fed {
-            Some(mut fed) => {
-                futures::stream::poll_fn(move |context| fed.poll_recv(context)).map(|event| Ok(*event)).boxed()
-            }
+            Some(mut fed) => futures::stream::poll_fn(move |context| fed.poll_recv(context)).map(Ok).boxed(),
             None => {
                 let api: Api<Pod> = Api::all(self.runner.client.clone());
                 let selector = format!("spec.nodeName={}", self.runner.config.name);
@@ -195,7 +193,7 @@ impl Manager {
                     drop(awaits_api.wait_for(|awaits| !awaits).await);
                     watch
                 };
-                futures::stream::once(once_online).flatten().boxed()
+                futures::stream::once(once_online).flatten().map(|event| event.map(Box::new)).boxed()
             }
         };
         for pod in self.pods.all() {
@@ -209,7 +207,7 @@ impl Manager {
         loop {
             tokio::select! {
                 event = events.next() => match event {
-                    Some(Ok(event)) => Box::pin(self.note(event)).await,
+                    Some(Ok(event)) => Box::pin(self.note(*event)).await,
                     Some(Err(error)) => tracing::debug!(%error, "watch of pods interrupted"),
                     None => return,
                 },
@@ -358,7 +356,7 @@ impl Manager {
         if is_over(&pod) {
             self.shared.taken.lock().release(&uid);
         }
-        let pod = Arc::new(pod);
+        let pod = Arc::new(compact(pod));
         self.pods.0.write().insert(uid.clone(), pod.clone());
         self.want(uid, Desired { pod, gone: false, leave: None, refused });
     }
@@ -374,11 +372,11 @@ impl Manager {
         let api: Api<Node> = Api::all(self.runner.client.clone());
         let asked = Box::pin(api.get(&self.runner.config.name));
         match seats::timeout(&self.runner.env.clock, NODE_LIMIT, asked).await {
-            Ok(Ok(node)) => self.node = Some(node),
+            Ok(Ok(node)) => self.node = Some(Box::new(node)),
             Ok(Err(error)) => tracing::debug!(%error, uid, "admitting the pod against the last known node state"),
             Err(_elapsed) => tracing::debug!(uid, "admitting the pod against the last known node state"),
         }
-        let refusal = self.admit(uid, pod, self.node.as_ref()).await.err()?;
+        let refusal = self.admit(uid, pod, self.node.as_deref()).await.err()?;
         self.runner.events.pod(pod, Level::Warning, refusal.reason.clone(), refusal.message.clone());
         Some(refusal)
     }
@@ -499,6 +497,21 @@ impl Manager {
         tracing::info!(pod = %key.described(), "ending a pod that the API does not have");
         self.want(key.uid, Desired { pod: Arc::new(pod), gone: true, leave: None, refused: None });
     }
+}
+
+/// A decoded list has capacity for at least four elements, and the unused ones would be half of a pod's memory.
+fn compact(mut pod: Pod) -> Pod {
+    if let Some(spec) = &mut pod.spec {
+        spec.containers.shrink_to_fit();
+        spec.init_containers.iter_mut().for_each(Vec::shrink_to_fit);
+        spec.volumes.iter_mut().for_each(Vec::shrink_to_fit);
+    }
+    if let Some(status) = &mut pod.status {
+        status.container_statuses.iter_mut().for_each(Vec::shrink_to_fit);
+        status.conditions.iter_mut().for_each(Vec::shrink_to_fit);
+    }
+
+    pod
 }
 
 /// Whether no node has begun with the pod.

@@ -53,7 +53,8 @@ impl std::fmt::Debug for SimulatedRuntime {
 struct State {
     pod_cidr: IpNet,
     sandboxes: BTreeMap<String, (Sandbox, BTreeMap<String, String>)>,
-    containers: BTreeMap<String, Held>,
+    /// Boxed, because a map reserves eleven entries at a time.
+    containers: BTreeMap<String, Box<Held>>,
     images: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
     /// The CPU time of all containers that have ever run, counted up to `metered_at`.
@@ -139,13 +140,15 @@ impl SimulatedRuntime {
                 pods.entry(sandbox.uid.clone()).or_default().sandboxes.push(sandbox.clone());
             }
         }
-        for Held { container, .. } in state.containers.values() {
+        for container in state.containers.values().map(|held| &held.container) {
             if uid.is_none_or(|uid| uid == container.pod_uid) {
                 pods.entry(container.pod_uid.clone()).or_default().containers.push(container.clone());
             }
         }
         for pod in pods.values_mut() {
             pod.sort();
+            pod.sandboxes.shrink_to_fit();
+            pod.containers.shrink_to_fit();
         }
         Ok(pods)
     }
@@ -236,7 +239,7 @@ impl SimulatedRuntime {
             log_path: String::new(),
         };
         let meter = Meter::new(config.linux.and_then(|linux| linux.resources).unwrap_or_default());
-        state.containers.insert(id.clone(), Held { container, life, started: None, meter });
+        state.containers.insert(id.clone(), Box::new(Held { container, life, started: None, meter }));
         Ok(id)
     }
 

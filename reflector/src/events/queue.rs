@@ -24,10 +24,13 @@ const BUCKETS_MAX: usize = 4096;
 /// Accepts events without waiting. Clones share the queue and the rate limits.
 #[derive(Clone, Debug)]
 pub struct Queue {
-    sender: mpsc::Sender<(Event, Timestamp)>,
+    sender: mpsc::Sender<Queued>,
     clock: Clock,
     buckets: Option<Arc<Mutex<Buckets>>>,
 }
+
+/// Boxed, because even an empty channel holds 32 slots, and each simulated node has one.
+type Queued = (Box<Event>, Timestamp);
 
 /// Warnings have a bucket of their own, so that routine events cannot crowd them out.
 type Buckets = BTreeMap<(String, Severity), Bucket>;
@@ -51,7 +54,7 @@ impl Queue {
                 waiting.extend(std::iter::from_fn(|| events.try_recv().ok()).take(BATCH_MAX - waiting.len()));
                 let rest = waiting.split_off(independent(&waiting));
                 let batch = std::mem::replace(&mut waiting, rest).into_iter();
-                futures::future::join_all(batch.map(|(event, at)| recorder.publish_at(event, at))).await;
+                futures::future::join_all(batch.map(|(event, at)| recorder.publish_at(*event, at))).await;
             }
         });
         Self { sender, clock, buckets: None }
@@ -65,7 +68,7 @@ impl Queue {
     /// Queues the event with the current time, or drops it if the queue is full.
     pub fn record(&self, event: Event) {
         if self.admits(&event)
-            && let Err(error) = self.sender.try_send((event, self.clock.wall()))
+            && let Err(error) = self.sender.try_send((Box::new(event), self.clock.wall()))
         {
             tracing::debug!(%error, "dropped an event");
         }
@@ -94,7 +97,7 @@ impl Queue {
 }
 
 /// How many of the first events may be written at once: one that may repeat an earlier one must see it stored.
-fn independent(events: &[(Event, Timestamp)]) -> usize {
+fn independent(events: &[Queued]) -> usize {
     let may_repeat =
         |one: &Event, other: &Event| one.reason == other.reason && one.regarding.name == other.regarding.name;
     let repeats = |at: &usize| events[..*at].iter().any(|(earlier, _)| may_repeat(earlier, &events[*at].0));

@@ -53,7 +53,7 @@ impl SimulatedRuntime {
         let mut state = self.state.lock();
         state.advance(now);
         let is_own = |held: &&mut Held| is_running(held) && pod.metadata.uid.as_ref() == Some(&held.container.pod_uid);
-        for held in state.containers.values_mut().filter(is_own) {
+        for held in state.containers.values_mut().map(Box::as_mut).filter(is_own) {
             let name = &held.container.name;
             let is_main = container(pod, name).is_some_and(|(kind, _)| kind == ContainerKind::Main);
             let amount = |key: &str| match life::annotation(annotations, name, is_main, key) {
