@@ -1,5 +1,6 @@
 //! What a request will cost, judged by what those like it were measured to cost.
 
+use std::cell::Cell;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,6 +19,8 @@ const LEAST: Duration = Duration::from_micros(50);
 const BODY_NANOS_PER_BYTE: u64 = 20;
 /// Each so much of cost takes one more seat, and from here on a request takes turns on the processors.
 pub(super) const HEAVY: Duration = Duration::from_millis(5);
+/// Far below [`HEAVY`], and above the time of most polls.
+const RESOLUTION: Duration = Duration::from_micros(500);
 const MAX_SEATS: u32 = 20;
 /// A measurement moves the average by one part in so many: a thread that was preempted once makes nobody heavy.
 const INERTIA: u64 = 8;
@@ -30,8 +33,14 @@ pub(super) fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
+thread_local! {
+    /// The thread's processor time, and when it was read.
+    static LAST_READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+}
+
 /// Times one poll. On a busy machine the thread is preempted in most polls that wake another, and by the clock alone every
-/// heartbeat would look heavy.
+/// heartbeat would look heavy. To read the processor time is a system call, so a preempted poll may be charged up to
+/// [`RESOLUTION`] too much.
 pub(super) struct Stopwatch {
     started: Instant,
     processor: Option<Duration>,
@@ -39,13 +48,20 @@ pub(super) struct Stopwatch {
 
 impl Stopwatch {
     pub(super) fn start(clock: &Clock) -> Self {
-        Self { started: clock.now(), processor: thread_time() }
+        let started = clock.now();
+        let recent = LAST_READING.get().filter(|(at, _)| (*at..*at + RESOLUTION).contains(&started));
+        let reading = recent.or_else(|| Some((started, thread_time()?)));
+        LAST_READING.set(reading);
+
+        Self { started, processor: reading.map(|(_, used)| used) }
     }
 
     /// Never more than `clock` shows, which keeps simulations deterministic.
     pub(super) fn busy(&self, clock: &Clock) -> Duration {
         let elapsed = clock.now() - self.started;
-        let used = self.processor.filter(|_| elapsed > LEAST).and_then(|before| thread_time()?.checked_sub(before));
+        let before = self.processor.filter(|_| elapsed > RESOLUTION);
+        let used = before.and_then(|before| thread_time()?.checked_sub(before));
+
         used.map_or(elapsed, |used| used.min(elapsed))
     }
 }
