@@ -11,6 +11,7 @@ import select
 import shutil
 import signal
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -733,16 +734,29 @@ def undo_figure() -> None:
     assert contents() == before
 
 
+#: Each order of the three sides twice.
+COST_ROUNDS = 12
+
+
+def creates_with_backups(percent: int) -> tuple[float, float]:
+    """A new member's ConfigMap creates a second, and its CPU milliseconds for each."""
+    member = up("", f"--backup-disk-percent={percent}")
+    report = bench("creates", "--duration=10", f"--pid={member.process.pid}")
+    member.kill()
+    shutil.rmtree("data")
+    os.remove("kc")
+    return float(re.findall(r"\| ([\d.]+) */s", report)[0]), float(re.findall(r"server CPU for each \| ([\d.]+)", report)[0])
+
+
 def cost_figure() -> None:
-    """ConfigMap creates of new members without and with the default backups, in turns."""
-    rates: dict[int, list[float]] = {0: [], 10: []}
-    for percent in (0, 10, 10, 0, 0, 10):
-        member = up("", f"--backup-disk-percent={percent}")
-        rates[percent].append(float(re.findall(r"\| ([\d.]+) */s", bench("creates", "--duration=15"))[0]))
-        member.kill()
-        shutil.rmtree("data")
-        os.remove("kc")
-    print(f"  creates a second, by --backup-disk-percent: {rates}; lost: {100 * (1 - sum(rates[10]) / sum(rates[0])):.1f} %")
+    """What the default backups take from creates. The control has none either, and shows the machine's noise."""
+    percents = {"without": 0, "backups": 10, "control": 0}
+    orders = itertools.islice(itertools.cycle(itertools.permutations(percents)), COST_ROUNDS)
+    rounds = [{side: creates_with_backups(percents[side]) for side in order} for order in orders]
+
+    for side, (index, figure) in itertools.product(("backups", "control"), enumerate(("creates a second", "CPU for each"))):
+        changes = sorted(100 * (one[side][index] / one["without"][index] - 1) for one in rounds)
+        print(f"  {side}, {figure}: median {statistics.median(changes):+.1f} %, from {changes[0]:+.1f} to {changes[-1]:+.1f} %")
 
 
 CASES = {case.__name__: case for case in (disaster, faults, bad_input, key_rotation, small_disk)}
