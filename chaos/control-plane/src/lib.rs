@@ -10,6 +10,10 @@
 //! Flow: [`Plan`] → `world` starts members and nodes → `workload` and `nemesis` run side by side → the faults end and the
 //! world must converge → `check` reads the history: the store's log, what each client saw (`tap`), what each runtime ran.
 //!
+//! Not simulated: TLS, authentication, webhooks, CSI drivers, the pod network, upgrades, federation agents, a stalled log
+//! reader and a limit on file descriptors. Models replace the node's balancer and the fencing watchdog. Raft's timers are
+//! slower than the defaults, and a node's grace period is 20 s. Liveness is checked with one faulty member at a time.
+//!
 //! Invariants:
 //! - a seed gives the same trace again (`chaos/tests/it.rs`);
 //! - each check fails on a bad history (`check::tests`), and seeded bugs are caught (`chaos/tests/seeded_bugs.rs`).
