@@ -1,0 +1,376 @@
+#!/bin/sh
+# Install Quorate from a release's files, and start a server or join a node. `sh install.sh --help` says how.
+# Everything is inside one pair of braces, so a shell that gets only a part of this script runs none of it.
+{
+set -eu
+
+usage() {
+  cat <<'USAGE'
+Usage: install.sh --from URL|DIR [server|node] [OPTIONS]
+
+Installs Quorate from the release's files at URL or in DIR, once their checksum matches SHA256SUMS there.
+
+  server                  Also start a cluster of one member, with a node on this machine
+  node                    Also join this machine to a cluster as a node
+
+  --address IP            server: where others reach it [default: the address of the default route]
+  --join ADDR:PORT,...    node: members of the cluster
+  --token-file FILE       node: holds what `quorate token create` printed [default: $QUORATE_TOKEN]
+  --name NAME             [default: the host name]
+  --image-archives FILES  Image archives for the node to load, separated by commas
+  --tarball               Unpack the tarball into /usr/local, even where apt could install the package
+  --upgrade               Replace another version that is installed; restarts nothing
+  --timeout SECONDS       How long to wait for a service to become ready [default: 120]
+
+Files that exist in /etc/quorate are used as they are, and a service that runs is left alone.
+USAGE
+}
+
+say() { printf 'install: %s\n' "$*"; }
+fail() { say "$*" >&2; exit 1; }
+has() { command -v "$1" >/dev/null 2>&1; }
+
+# These values go into YAML and systemd's files, so they must not need quoting.
+check() { # VALUE CHARACTERS WHAT EXAMPLE
+  case $1 in *[!$2]*) fail "invalid $3 (example: $4)" ;; esac
+}
+
+parse() {
+  from='' role='' address='' join='' token_file='' name='' archives='' method='' upgrade='' timeout=120
+  while [ $# -gt 0 ]; do
+    case $1 in
+      -h | --help) usage && exit ;;
+      server | node)
+        [ -z "$role" ] || fail 'choose either server or node; a server also runs a node'
+        role=$1
+        ;;
+      --tarball) method=tarball ;;
+      --upgrade) upgrade=yes ;;
+      --token | --token=*) fail 'ps shows a command line to every user; pass the token by --token-file or QUORATE_TOKEN' ;;
+      --*=*) set_option "${1%%=*}" "${1#*=}" ;;
+      --*)
+        set_option "$1" "${2:-}"
+        shift
+        ;;
+      # Not repeated, since it may be a token.
+      *) fail 'expected server, node or an option; see --help' ;;
+    esac
+    shift
+  done
+
+  [ -n "$from" ] || fail "--from is missing; give the URL or the directory that holds the release's SHA256SUMS"
+  [ -z "$address" ] || [ "$role" = server ] || fail '--address needs the word server; see --help'
+  [ -z "$join$token_file" ] || [ "$role" = node ] || fail '--join and --token-file need the word node; see --help'
+  [ -z "$name$archives" ] || [ -n "$role" ] || fail '--name and --image-archives need the word server or node; see --help'
+}
+
+set_option() { # OPTION VALUE
+  case $1 in
+    --from) from=${2%/} ;;
+    --address) address=$2 && check "$2" '0-9a-fA-F.:' "$1" 10.0.0.1 ;;
+    --join) join=$2 && check "$2" ']0-9a-zA-Z.:,[-' "$1" 10.0.0.1:6443,10.0.0.2:6443 ;;
+    --token-file) token_file=$2 ;;
+    --name) name=$2 && check "$2" '0-9a-z.-' "$1" node-1 ;;
+    --image-archives) archives=$2 && check "$2" '0-9a-zA-Z._/,+-' "$1" /srv/a.tar,/srv/b.tar ;;
+    --timeout) timeout=$2 && check "$2" 0-9 "$1" 120 ;;
+    *) fail "unknown option $1; see --help" ;;
+  esac
+  case $2 in '' | --*) fail "$1 needs a value; see --help" ;; esac
+}
+
+is_active() { systemctl is-active --quiet "$1"; }
+
+check_machine() {
+  [ "$(uname -s)" = Linux ] || fail 'Quorate runs only on Linux'
+  case $(uname -m) in
+    x86_64) architecture=amd64 ;;
+    aarch64 | arm64) architecture=arm64 ;;
+    *) fail "there is no release for $(uname -m); Quorate runs on x86-64 and arm64" ;;
+  esac
+  [ "$(id -u)" = 0 ] || fail 'this needs root; run it with sudo'
+  has sha256sum || fail 'sha256sum is missing; install coreutils'
+  [ -z "$role" ] || [ -d "$root/run/systemd/system" ] ||
+    fail "systemd is not running; leave out '$role' to install only, and run \`quorate up\`"
+}
+
+# A second copy would shadow the first or be shadowed by it, so an installation keeps its method.
+choose_method() {
+  if [ -e "$root/usr/bin/quorate" ]; then
+    [ "$method" != tarball ] || fail 'the package is installed; leave out --tarball, or remove the package first'
+    [ ! -e "$root/usr/local/bin/quorate" ] || fail 'both /usr/bin and /usr/local/bin have a quorate; remove one of them'
+    method=package
+  elif [ -z "$method" ] && [ ! -e "$root/usr/local/bin/quorate" ] && has apt-get && has dpkg-query; then
+    method=package
+  else
+    method=tarball
+  fi
+
+  if [ $method = package ]; then prefix=$root/usr; else prefix=$root/usr/local; fi
+  quorate=$prefix/bin/quorate
+}
+
+# An option that an existing file contradicts would otherwise be ignored in silence.
+check_setting() { # FILE KEY VALUE
+  [ -n "$3" ] && [ -e "$1" ] || return 0
+  setting=$(sed -n "s/^$2://p" "$1" | tr -d "][\"' ")
+  [ "$2" != listen ] || setting=${setting%:*}
+  [ "$setting" = "$(echo "$3" | tr -d '][')" ] ||
+    fail "$1 exists and does not have '$2: $3'; edit it and restart its service, or leave out the option"
+}
+
+check_role() {
+  if [ "$role" = server ]; then
+    check_setting "$etc/server.yaml" listen "$address"
+    check_setting "$etc/server.yaml" name "$name"
+    if [ ! -e "$etc/server.yaml" ]; then
+      if [ -e "$data/store" ] || is_active quorate; then
+        fail "this machine has a member already, but no $etc/server.yaml; write that file with the member's flags"
+      fi
+      [ ! -e "$etc/node.yaml" ] || grep -qF "$WRITTEN_FOR_SERVER" "$etc/node.yaml" ||
+        fail "$etc/node.yaml makes this machine a node of another cluster; remove that node first"
+    elif [ ! -e "$etc/node.yaml" ]; then
+      return
+    fi
+  fi
+
+  check_setting "$etc/node.yaml" join "$join"
+  check_setting "$etc/node.yaml" name "$name"
+  check_setting "$etc/node.yaml" image-archives "$archives"
+  for archive in $(echo "$archives" | tr , ' '); do
+    case $archive in /*) ;; *) fail "--image-archives: $archive is a relative path; give its absolute path" ;; esac
+  done
+  if [ $method = tarball ]; then
+    for program in containerd runc nft ip; do
+      has $program || fail "a node needs $program; install containerd, runc, nftables and iproute2 first"
+    done
+  fi
+  [ "$role" != node ] || check_join
+}
+
+check_join() {
+  if [ -n "$token_file" ]; then
+    [ -r "$token_file" ] || fail "cannot read the token file $token_file; check its path"
+    token=$(tr -d ' \r\n' <"$token_file")
+  fi
+  check "$token" '0-9a-zA-Z.:_=+/-' token "the line that \`quorate token create\` prints"
+  [ ! -e "$etc/node.yaml" ] || return 0
+
+  ! is_active quorate-node || fail "a node runs already, but there is no $etc/node.yaml; write that file with the node's flags"
+  [ -n "$join" ] || fail 'a node needs --join with the address of a member, such as 10.0.0.1:6443'
+  for member in $(echo "$join" | tr , ' '); do
+    case $member in *:*[0-9]) ;; *) fail "--join: $member has no port (example: 10.0.0.1:6443)" ;; esac
+  done
+  [ -n "$token" ] || fail "a node needs a token; run \`quorate token create\` on a server, and pass it by --token-file or QUORATE_TOKEN"
+}
+
+# Also from a directory, so that the file which is checked is the file which is installed.
+fetch() { # FILE
+  case $from in
+    http://* | https://*)
+      if has curl; then
+        curl --fail --silent --show-error --location --proto-redir "=https,${from%%:*}" --retry 3 --connect-timeout 30 \
+          --speed-limit 1 --speed-time 60 --output "$work/$1" "$from/$1"
+      elif has wget; then
+        wget -q -T 60 -O "$work/$1" "$from/$1"
+      else
+        fail 'a download needs curl or wget; install one, or give --from a directory'
+      fi
+      ;;
+    *) cp -- "${from#file://}/$1" "$work/$1" ;;
+  esac || fail "cannot get $from/$1; check --from, and the free space in ${TMPDIR:-/tmp}"
+}
+
+choose_file() {
+  fetch SHA256SUMS
+  number='\([0-9][0-9A-Za-z.-]*\)'
+  if [ $method = package ]; then pattern="quorate_${number}_$architecture\\.deb"; else pattern="quorate-$number-linux-$architecture\\.tar\\.gz"; fi
+  tr -d '\r' <"$work/SHA256SUMS" | sed -n "s/^\\([0-9a-f]\\{64\\}\\) [ *]\\($pattern\\)\$/\\1 \\2 \\3/p" >"$work/candidates"
+
+  count=$(($(wc -l <"$work/candidates")))
+  [ $count = 1 ] || fail "$from/SHA256SUMS lists $count ${method}s for $architecture instead of one; give --from the files of one release"
+  read -r checksum file version <"$work/candidates"
+}
+
+is_complete() {
+  [ -e "$prefix/lib/systemd/system/quorate.service" ] || return 1
+  [ $method = tarball ] || [ "$(dpkg-query -W -f '${db:Status-Status}' quorate 2>/dev/null)" = installed ]
+}
+
+install_programs() {
+  installed=$("$quorate" --version 2>/dev/null | sed -n 's/^quorate \([^+ ]*\).*/\1/p')
+  if [ "$installed" = "$version" ] && is_complete; then
+    say "Quorate $version is installed already"
+    return
+  fi
+  [ -z "$installed" ] || [ "$installed" = "$version" ] || [ -n "$upgrade" ] ||
+    fail "Quorate $installed is installed, and $from has $version; add --upgrade to replace it"
+
+  fetch "$file"
+  actual=$(sha256sum <"$work/$file" | cut -c1-64)
+  [ "$actual" = "$checksum" ] ||
+    fail "the checksum of $file is $actual, but SHA256SUMS has $checksum; nothing was changed. Get the release's files again"
+
+  "install_$method"
+  say "installed Quorate $version from $file"
+  [ -z "$installed" ] || say 'nothing was restarted; restart the members one at a time, and then the nodes'
+}
+
+install_package() {
+  # Ubuntu's needrestart would restart a member whose program has been replaced.
+  set -- env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qq -o DPkg::Lock::Timeout=300
+  "$@" install --yes --no-remove "$work/$file" 2>/dev/null && return
+  # A new machine's lists are empty or stale.
+  "$@" update && "$@" install --yes --no-remove "$work/$file" && return
+  # A machine without a network may still have all that the package depends on.
+  "$@" install --yes --no-remove --no-install-recommends "$work/$file" ||
+    fail "apt could not install $file; fix what it reports, and run this again"
+}
+
+install_tarball() {
+  tree=$work/quorate-$version
+  tar -C "$work" -xzf "$work/$file" || fail "cannot unpack $file; check the free space in ${TMPDIR:-/tmp}"
+
+  # Tried in its final place, since the temporary directory may forbid programs.
+  { mkdir -p "$prefix/bin" && cp "$tree/bin/quorate" "$quorate.new"; } || fail "cannot write to $prefix/bin; make it writable, with free space"
+  "$quorate.new" --version >/dev/null || fail "the program of $file does not run on this machine; build Quorate from its source here"
+
+  # A program that runs cannot be overwritten, but it can be replaced by a rename.
+  (cd "$tree" && find . -type f ! -path ./bin/quorate) | while read -r path; do
+    { mkdir -p "$prefix/${path%/*}" && cp "$tree/$path" "$prefix/$path.new" && mv -f "$prefix/$path.new" "$prefix/$path"; } || exit
+  done || fail "cannot write below $prefix; make it writable, with free space, and run this again"
+  # Last, so that an interrupted installation does not count as complete.
+  mv -f "$quorate.new" "$quorate"
+  [ ! -d "$root/run/systemd/system" ] || systemctl daemon-reload
+}
+
+# Only root can read it, and it is never seen half written.
+write() { # FILE, with its content on standard input
+  mkdir -p "$etc"
+  rm -f "$1.new"
+  (umask 077 && cat >"$1.new")
+  mv -f "$1.new" "$1"
+}
+
+write_node_settings() { # COMMENT
+  # Not checked earlier, since the release itself has an archive.
+  for archive in $(echo "$archives" | tr , ' '); do
+    [ -f "$archive" ] || fail "--image-archives: there is no file $archive; correct its path, and run this again"
+  done
+
+  {
+    echo "$1"
+    echo "join: [\"$join\"]" | sed 's/,/", "/g'
+    [ -z "$name" ] || echo "name: \"$name\""
+    [ -z "$archives" ] || echo "image-archives: [$archives]"
+  } | write "$etc/node.yaml"
+}
+
+# Keeps the file's other lines, such as those of a proxy.
+write_token() { # TOKEN, or nothing to remove it
+  {
+    [ ! -e "$etc/node.env" ] || grep -v '^QUORATE_TOKEN=' "$etc/node.env" || :
+    [ -z "$1" ] || printf 'QUORATE_TOKEN=%s\n' "$1"
+  } | write "$etc/node.env"
+}
+
+# The units wait without a limit, for a quorum or a member, so a blocking start could hang without a word.
+start() { # start|restart UNIT
+  systemctl enable --quiet "$2"
+  systemctl "$1" --no-block "$2"
+  say "waiting for $2.service"
+
+  deadline=$(($(date +%s) + timeout))
+  until is_active "$2"; do
+    if [ "$(date +%s)" -ge $deadline ]; then
+      journalctl --unit "$2" --lines 15 --output cat --no-pager >&2 || :
+      fail "$2.service is not ready after $timeout s, and keeps trying; see its log above and \`quorate doctor\`, then run this again"
+    fi
+    sleep 1
+  done
+}
+
+bootstrap() {
+  # This only asks the routing table; no packet is sent.
+  [ -n "$address" ] || address=$(ip -o route get 192.0.2.1 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p')
+  [ -n "$address" ] || fail 'this machine has no default route; give its address by --address'
+  ip -o address | tr / ' ' | grep -qiF " $address " || fail "$address is not an address of this machine; choose one from \`ip address\`"
+  case $address in *:*) address="[$address]" ;; esac
+  join=$address:6443
+  member=${name:-$(uname -n | tr '[:upper:]' '[:lower:]')}
+
+  # In this order, because a second run takes server.yaml as the sign that both are written.
+  write_node_settings "$WRITTEN_FOR_SERVER"
+  write "$etc/server.yaml" <<SETTINGS
+# The flags of \`quorate server\`.
+name: "$member"
+listen: "$address:6443"
+listen-peer: "$address:2380"
+initial-members: ["$member=$address:2380"]
+kubeconfig: $data/kubeconfig
+SETTINGS
+}
+
+start_server() {
+  [ -e "$etc/server.yaml" ] || bootstrap
+  if is_active quorate; then say 'quorate.service runs already'; else start start quorate; fi
+  [ -e "$etc/node.yaml" ] || return 0
+
+  token=''
+  if [ -e "$data/kubeconfig" ] && ! is_active quorate-node; then
+    token=$("$quorate" token create --ttl-hours 1 --kubeconfig "$data/kubeconfig") ||
+      fail "cannot create a token for this machine's node; see \`quorate status\`, then run this again"
+  fi
+  start_node
+  [ ! -e "$data/kubeconfig" ] || say "next: sudo kubectl --kubeconfig $data/kubeconfig get nodes"
+}
+
+start_node() {
+  if is_active quorate-node; then
+    say 'quorate-node.service runs already'
+    return
+  fi
+
+  [ -e "$etc/node.yaml" ] || write_node_settings "# The flags of \`quorate node\`."
+  if [ -n "$token" ]; then
+    write_token "$token"
+    # A node that is still trying to join has the token of the earlier run.
+    start restart quorate-node
+    write_token ''
+  else
+    start start quorate-node
+  fi
+  say 'the node runs'
+  [ -z "${HTTPS_PROXY:-}${https_proxy:-}" ] || say "to pull images through your proxy, set HTTPS_PROXY in $etc/node.env, and restart quorate-node"
+}
+
+main() {
+  # No program that this script runs inherits the token.
+  unset token
+  token=${QUORATE_TOKEN:-}
+  unset QUORATE_TOKEN
+  # The tests install below a folder of their own.
+  root=${QUORATE_INSTALL_ROOT:-}
+  etc=$root/etc/quorate
+  data=$root/var/lib/quorate
+  WRITTEN_FOR_SERVER="# The flags of \`quorate node\`, for the member on this machine."
+  export LC_ALL=C PATH="$PATH:$root/usr/sbin:$root/sbin"
+  umask 022
+  set -f
+
+  parse "$@"
+  check_machine
+  choose_method
+  work=$(mktemp -d)
+  trap 'rm -rf "$work" "$quorate.new"' EXIT
+  trap 'exit 1' HUP INT TERM
+  # apt reads the package as a user of its own.
+  chmod 755 "$work"
+
+  [ -z "$role" ] || check_role
+  choose_file
+  install_programs </dev/null
+  if [ -n "$role" ]; then "start_$role" </dev/null; else say 'nothing was started; add the word server or node for that'; fi
+}
+
+main "$@"
+}
