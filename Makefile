@@ -37,8 +37,6 @@ endef
 PEER_TIERS = vet peer-servers peer-clients peer-envtest peer-explore peer-node peer-metallb peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
   test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long scenarios-operators power-cuts zone-survival chaos-long robustness chaos-federation $(PEER_TIERS) diff-api
-BENCHMARKS = cost bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-dns bench-node \
-  bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
@@ -57,20 +55,33 @@ setup-build setup-dist setup-demo:
 build: setup-build ## Build what users run, optimised: quorate and quorate-chaos
 	$(call cargo,build) --release $(PROFILED) $(FEATURES) -p quorate -p quorate-chaos --bins
 
-pgo: root ## Record which code a cluster runs most; later optimised builds use that profile (x86-64; compiles everything again)
-	CARGO="$(CARGO)" bench/pgo $(PGO)
+pgo: root programs ## Record which code a cluster runs most; later optimised builds use that profile (x86-64; compiles everything again)
+	CARGO="$(CARGO)" bench/pgo $(PGO) $(QUICK)
 
 # Other builds export ARCH too, so only the command line's counts.
 CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --print-architecture),$(ARCH)))
-dist: setup-dist $(if $(CROSS),,build) ## Pack a tarball and a Debian package into dist/ of the target directory; ARCH=arm64 cross-builds them
+DIST = $(TARGET)/dist
+VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# The demo links none of the product's servers: it runs `quorate`.
+SHIPPED = $(FEATURES) -p quorate -p quorate-chaos -p quorate-tests --bin quorate --bin quorate-chaos --bin quorate-demo
+dist: setup-dist ## Pack a tarball and a Debian package, with install.sh and checksums, into dist/ of the target directory; ARCH=arm64 cross-builds them
 ifeq ($(CROSS),)
-	src/package $(BUILT) $(TARGET)/dist
+	$(call cargo,build) --release $(PROFILED) $(SHIPPED)
+	src/package $(BUILT) $(DIST)
 else ifeq ($(CROSS),arm64)
-	src/cross $(call cargo,build) --release $(FEATURES) -p quorate -p quorate-chaos --bins
-	src/package $(TARGET)/aarch64-unknown-linux-gnu/release $(TARGET)/dist
+	src/cross $(call cargo,build) --release $(SHIPPED)
+	src/package $(TARGET)/aarch64-unknown-linux-gnu/release $(DIST)
 else
 	$(error ARCH=$(ARCH): only arm64 can be cross-built)
 endif
+
+# The builds are sub-makes, because only a make that starts after `pgo` sees its profile.
+release: ## The files to publish, checked, in publish/ of the target directory; ARCHES='amd64 arm64' for both (on x86-64, `make pgo` first)
+	@[ -z "$$(git status --porcelain)" ] || { echo 'make release: a release is built from a commit; commit your changes first' >&2; exit 1; }
+	if [ "$$(uname -m)" = x86_64 ] && [ ! -e $(PGO)/use.toml ]; then $(MAKE) pgo; fi
+	rm -rf $(TARGET)/publish
+	for arch in $(or $(ARCHES),$$(dpkg --print-architecture)); do $(MAKE) dist ARCH=$$arch DIST=$(TARGET)/publish || exit; done
+	src/release/check $(TARGET)/publish
 
 image: setup-dist build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory
 	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
@@ -119,7 +130,7 @@ check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_
 	$(call cargo,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings
 	$(if $(filter quorate-tests,$(PACKAGE)),$(CHECK_TESTS),$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(IF_ROOT) $(FILTER))
 
-lint: clippy lint-scripts ## Formatting and Clippy; the public surface; shellcheck, go vet, ruff and mypy
+lint: clippy lint-scripts ## Formatting and Clippy; the public surface; shellcheck, go vet, ruff, mypy and actionlint
 
 lint-scripts:
 	tests/lint/run
@@ -145,8 +156,8 @@ test: $(if $(CI),root) format programs ## What must pass before a change lands: 
 
 test-all: root test $(SLOW_TIERS) ## Also the slow tiers and the peers (hours; needs Go)
 
-verify: root ## test-all, conformance, e2e and the benchmarks on this commit, optimised; resumes; TIERS='A B' picks some, AGAIN=1 repeats
-	@python3 -B tests/make/verify.py test $(SLOW_TIERS) conformance e2e $(BENCHMARKS)
+verify: root ## A release's pass of tests and benchmarks, as sized in tests/make/tiers.toml; resumes; TIERS='A B' picks some, AGAIN=1 repeats
+	@python3 -B tests/make/verify.py tests/make/tiers.toml
 
 ##@ Parts of `make test`
 
@@ -234,20 +245,24 @@ scenarios-long: root programs ## Every other fault of scenarios, interrupted run
 scenarios-operators: root build ## API faults, `explore` on six seeded bugs, and docs/testing/test-your-operator.md (needs Go and Helm)
 	python3 -B tests/chaos/operators.py $(BUILT)
 
-chaos-federation: root build ## The long forms of the federation scenarios
-	$(TEST_OPTIMISED) --test federation -- --include-ignored --long
+chaos-federation: root build ## The long forms of the federation scenarios; FILTER='A B' picks some
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --long $(FILTER)
 
 fuzz: setup ## Every fuzz target, or TARGETS="A B", for SECONDS_EACH=N (compiles cargo-fuzz once)
 	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
 
-deny: ## Bans, licences and sources of the dependencies (compiles cargo-deny once)
-	@command -v cargo-deny >/dev/null || $(CARGO) install --locked cargo-deny
-	$(CARGO) deny check bans licenses sources
+deny: ## Bans, licences and sources of the dependencies, and the test of `make advisories` (without micromamba, compiles its tools once)
+	deny=$$(tests/lint/tool cargo-deny) && "$$deny" check bans licenses sources
+	tests/release/advisories
 
-test-install: root dist ## Install from the package, from the tarball and by `cargo install`, and run the main job (compiles everything again)
-	tests/install package $(TARGET)/dist/quorate_*_$$(dpkg --print-architecture).deb
-	tests/install tarball $(TARGET)/dist/quorate-*-linux-$$(dpkg --print-architecture).tar.gz
-	tests/install cargo
+advisories: ## Known vulnerabilities of the dependencies, by ADVISORY_DB=DIR, a clone of RustSec's database; fails without one
+	@src/release/advisories $(ADVISORY_DB)
+
+test-install: root dist ## The package and the tarball by the install script, and `cargo install` with INSTALL_FLAGS, each run an application (compiles everything again)
+	src/release/check $(DIST)
+	tests/install package $(DIST)
+	tests/install tarball $(DIST)
+	tests/install cargo $(INSTALL_FLAGS)
 
 test-upgrade: root programs ## Data directories, a snapshot and three running members of each release go on with this version (compiles each once)
 	tests/upgrade/run $(QUICK)/quorate
@@ -257,12 +272,12 @@ test-upgrade: root programs ## Data directories, a snapshot and three running me
 test-backup: root programs ## Backups in a real S3 server: its faults, bad input, all members destroyed; CASES='A B' picks some (needs micromamba)
 	tests/backup/run $(QUICK)/quorate $(CASES)
 
-test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld, restarts and shutdowns; CASES='A B' picks some
-	tests/machine/run $(TARGET)/dist/quorate_*_amd64.deb $(CASES)
+test-machine: root dist ## The install script and the package on Debian 13 under qemu, with Docker, ufw, firewalld, restarts and shutdowns; CASES='A B' picks some
+	tests/machine/run $(DIST) $(CASES)
 
 test-arm64: root ## Cross-build for arm64 (compiles everything again), and run the control plane with a simulated node under qemu-user
 	$(MAKE) dist ARCH=arm64
-	tests/arm64 $(TARGET)/dist/quorate-*-linux-arm64.tar.gz
+	tests/arm64 $(DIST)/quorate-$(VERSION)-linux-arm64.tar.gz
 
 test-network failover bench-dns peer-metallb zone-survival: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, policies on another plugin, --virtual-ip, and witnesses of a dead node (needs kubectl)
@@ -328,11 +343,11 @@ diff-api: tools ## The same generated requests to kube-apiserver and to ours; wr
 conformance e2e: export PATTERN = $(value FOCUS)
 conformance: root tools ## Upstream's conformance tests, or those of FOCUS='PATTERN'; writes docs/conformance.md (needs Go; compiles them once)
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
 
 e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; writes docs/e2e.md
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
 
 ##@ Benchmarks
 
@@ -387,8 +402,8 @@ bench-karmada: root build ## A hub beside Karmada on the same member clusters: S
 	peers=$$(tests/peers/build kubectl etcd kube-apiserver kube-controller-manager) && PATH="$$peers:$$PATH" \
 	  unshare --net --pid --fork --mount-proc --kill-child python3 -B tests/federation/bench/karmada.py $(BUILT)/quorate
 
-bench-federation: root dns-tools build bench-karmada ## That, and the figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs unbound and dig)
-	$(TEST_OPTIMISED) --test federation -- --include-ignored --bench
+bench-federation: root dns-tools build bench-karmada ## That, and the figures of federation: placement, 1,000 simulated clusters, services, at-most-one; FILTER='A B' picks some (needs unbound and dig)
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --bench $(FILTER)
 
 ALL_ROUND_TRIPS := 0,2,20,40,80
 failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N, ROUND_TRIPS=MS,MS (needs Go)
