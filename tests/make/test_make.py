@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -11,44 +12,56 @@ from pathlib import Path
 
 import steps
 import verify
+from records import read_tiers
 from steps import Plan, Result, Step
 
-TIERS = """
-good bad last:
-\t@echo $@ $(OPTIMISED) >>../ran; [ $@ != bad ] || [ -e ../fixed ]
+MAKEFILE = """
+good last test extra:
+\t@echo $@$(SIZE) >>../ran
+bad:
+\t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo '[node it] test a::b ... FAILED'; echo 'FAILED   12 s  [sig] a | b'; exit 1; }
 killed:
-\t@echo $@ $(OPTIMISED) >>../ran; [ -e ../fixed ] || kill -KILL $$PPID
+\t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo 'machine: reboot FAILED'; kill -KILL $$PPID; }
 writes:
-\t@mkdir docs; touch docs/e2e.md
+\t@touch docs/e2e.md
 edits:
 \t@touch source
 """
+FIELDS = {"last": "make = \"last SIZE='-small form'\"", "extra": "optional = true"}
 
 
 class Verify(unittest.TestCase):
     def setUp(self) -> None:
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.clone = self.home / "clone"
-        self.clone.mkdir()
-        (self.clone / "Makefile").write_text(TIERS)
+        (self.clone / "docs").mkdir(parents=True)
+        (self.clone / "Makefile").write_text(MAKEFILE)
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home)}
         self.git("init")
-        self.commit()
+        self.first = self.commit("Cargo.toml", 'workspace.package.version = "1.0.0"')
 
-    def git(self, *words: str) -> None:
+    def git(self, *words: str) -> str:
         command = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", *words]
-        subprocess.run(command, cwd=self.clone, env=self.environment, capture_output=True, check=True)
+        return subprocess.run(command, cwd=self.clone, env=self.environment, capture_output=True, text=True, check=True).stdout
 
-    def commit(self) -> None:
+    def commit(self, file: str, content: str) -> str:
+        (self.clone / file).write_text(content)
         self.git("add", ".")
-        self.git("commit", "--allow-empty", "--message=change")
+        self.git("commit", "--message=change")
+        return self.git("rev-parse", "HEAD")[:8]
 
     def verify(self, tiers: str, **variables: str) -> tuple[int, list[str]]:
-        """The exit status, and the tiers that ran."""
+        """The exit status, and the tiers that ran; with a 1 if they were asked to resume."""
         (self.home / "ran").write_text("")
-        command, environment = [sys.executable, "-B", verify.__file__, *tiers.split()], self.environment | variables
-        self.done = subprocess.run(command, cwd=self.clone, env=environment, capture_output=True, text=True, check=False)
-        return self.done.returncode, [line.removesuffix(" 1") for line in (self.home / "ran").read_text().splitlines()]
+        tables = (f'[{name}]\nestimate = 1\nshows = "It works"\n{FIELDS.get(name, "")}\n' for name in tiers.split())
+        (self.home / "tiers.toml").write_text("".join(tables))
+
+        command = [sys.executable, "-B", verify.__file__, str(self.home / "tiers.toml")]
+        self.done = subprocess.run(command, cwd=self.clone, env=self.environment | variables, capture_output=True, text=True, check=False)
+        return self.done.returncode, (self.home / "ran").read_text().splitlines()
+
+    def page_after(self, heading: str) -> list[str]:
+        return (self.clone / verify.PAGE).read_text().partition(f"## {heading}\n")[2].splitlines()
 
     def test_an_interrupted_run_resumes(self) -> None:
         self.assertEqual(self.verify("good bad killed last"), (1, ["good", "bad", "killed"]))
@@ -58,25 +71,79 @@ class Verify(unittest.TestCase):
             ["tier    result", "good    passed", "bad     failed", "killed  not run", "last    not run"]
             + ["1 passed, 1 failed, 2 not run"],
         )
+
         (self.home / "fixed").touch()
-        self.assertEqual(self.verify("good bad killed last"), (1, ["killed", "last"]))
+        self.assertEqual(self.verify("good bad killed last"), (1, ["killed1", "last-small form"]))
+        self.assertEqual(
+            self.page_after("Failures and second attempts")[2:],
+            [
+                f"| `bad` | {self.first} | `a::b`<br>`[sig] a \\| b` | **Failed, and has not passed since.** |",
+                f"| `killed` | {self.first} | `reboot` | Passed on a later attempt, with no change. |",
+            ],
+        )
 
     def test_named_tiers_run_until_they_pass(self) -> None:
-        self.assertEqual(self.verify("good bad last", TIERS="good"), (0, ["good"]))
-        self.assertEqual(self.verify("good bad last", TIERS="good,bad"), (1, ["bad"]))
+        self.assertEqual(self.verify("good bad extra", TIERS="good extra"), (0, ["good", "extra"]))
+        self.assertEqual(self.verify("good bad extra", TIERS="good,bad"), (1, ["bad"]))
         (self.home / "fixed").touch()
-        self.assertEqual(self.verify("good bad last", TIERS="good bad"), (0, ["bad"]))
-        self.assertEqual(self.verify("good bad last", TIERS="good", AGAIN="1"), (0, ["good"]))
-        self.assertEqual(self.verify("good bad last", TIERS="god"), (1, []))
-        self.assertEqual(self.done.stderr, "verify: unknown tier 'god'; the tiers are: good bad last\n")
+        self.assertEqual(self.verify("good bad extra", TIERS="good bad"), (0, ["bad1"]))
+        self.assertEqual(self.verify("good bad extra", TIERS="bad", AGAIN="1"), (0, ["bad"]))
+        self.assertEqual(self.verify("good bad extra", TIERS="god"), (1, []))
+        self.assertEqual(self.done.stderr, "verify: unknown tier 'god'; the tiers are: good bad extra\n")
 
-    def test_results_belong_to_one_commit(self) -> None:
-        self.assertEqual(self.verify("writes good"), (0, ["good"]))
-        self.assertEqual(self.verify("edits last"), (1, []))
-        self.assertIn("0 passed, 0 failed, 2 not run", self.done.stdout)
-        self.assertEqual(self.verify("last"), (1, []))
-        self.commit()
+    def test_a_fix_repeats_the_failed_tier_and_test_and_the_page_keeps_the_failure(self) -> None:
+        tiers = "bad test last extra"
+        self.assertEqual(self.verify(tiers), (1, ["bad", "test", "last-small form"]))
+        (self.home / "fixed").touch()
+        fix = self.commit("source", "fixed")
+        self.assertEqual(self.verify(tiers), (0, ["bad1", "test"]))
+
+        expected = [
+            "| tier | what it shows | result | commit |",
+            "|---|---|---|---|",
+            f"| `bad` | It works | passed, [after a failure](#failures-and-second-attempts) | {fix} |",
+            f"| `test` | It works | passed | {fix} |",
+            f"| `last` | It works (`SIZE='-small form'`) | passed | {self.first} |",
+            "",
+            "These tiers are outside the pass, and have no result for this version: `extra`.",
+            "",
+            "## Failures and second attempts",
+            "| tier | commit | what failed | outcome |",
+            "|---|---|---|---|",
+            f"| `bad` | {self.first} | `a::b`<br>`[sig] a \\| b` | Passed on {fix}. |",
+        ]
+        self.assertEqual(self.page_after("Results"), expected)
+        self.commit("docs/e2e.md", "generated")
+        self.assertEqual(self.verify(tiers), (0, []))
+
+    def test_results_belong_to_committed_code_of_one_version_and_branch(self) -> None:
+        self.assertEqual(self.verify("writes edits good"), (1, []))
+        self.assertIn("1 passed, 0 failed, 2 not run", self.done.stdout)
+        self.assertEqual(self.verify("good"), (1, []))
+
+        self.commit("source", "edited")
         self.assertEqual(self.verify("good"), (0, ["good"]))
+        self.git("commit", "--amend", "--message=another branch")
+        self.assertEqual(self.verify("good"), (0, ["good"]))
+        self.commit("Cargo.toml", 'workspace.package.version = "1.1.0"')
+        self.assertEqual(self.verify("good"), (0, ["good"]))
+
+
+class Tiers(unittest.TestCase):
+    tiers = read_tiers(Path(__file__).with_name("tiers.toml"))
+
+    def test_the_estimates_fit_into_nine_hours_and_each_tier_into_100_minutes(self) -> None:
+        self.assertLessEqual(sum(tier.estimate for tier in self.tiers if not tier.optional), 9 * 60)
+        self.assertEqual([tier.name for tier in self.tiers if tier.estimate > 100], [])
+
+    def test_every_tier_is_a_target_and_every_slow_target_is_a_tier(self) -> None:
+        makefile = (Path(__file__).parents[2] / "Makefile").read_text().replace("\\\n", " ")
+        targets = set(re.findall(r"^([a-z0-9-]+):.*## ", makefile, re.MULTILINE))
+        slow = " ".join(re.findall(r"^(?:SLOW|PEER)_TIERS = (.*)", makefile, re.MULTILINE)).split()
+
+        used = {tier.make.split()[0] for tier in self.tiers}
+        self.assertEqual(used - targets, set())
+        self.assertEqual(set(slow) - used, {"$(PEER_TIERS)"})
 
 
 class Steps(unittest.TestCase):

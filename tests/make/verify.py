@@ -1,22 +1,40 @@
-"""Runs the tiers of `make verify` on the commit that is checked out, and records each result outside the clone.
+"""Runs the tiers of `make verify`, records each attempt outside the clone, and writes docs/verification.md.
 
-    verify.py TIER...      each a make target
+    verify.py TIERS-FILE
 
-A tier that has a result for this commit is not run again, so an interrupted run resumes. TIERS='A B' in the environment
-runs only these, failed ones again; AGAIN=1 repeats the passed ones too. The exit status is 0 if all selected tiers passed.
+A result counts for the same version on every later commit. So a run resumes after an interruption, and after a fix it repeats
+only the tiers that failed, and `test`. TIERS='A B' in the environment runs only these, failed ones also without a fix;
+AGAIN=1 repeats the passed ones too. The exit status is 0 if all selected tiers passed.
 """
 
-import json
 import os
+import shlex
 import subprocess
 import sys
 import time
+import tomllib
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
+import report
+from records import (
+    FAILED,
+    INTERRUPTED,
+    PASSED,
+    Attempt,
+    Tier,
+    next_log,
+    read_attempts,
+    read_tiers,
+)
+
+PAGE = Path("docs/verification.md")
 #: Tiers rewrite these, which changes no program.
-GENERATED = ("docs/compatibility.md", "docs/conformance.md", "docs/e2e.md")
-PASSED, FAILED, NOT_RUN = "passed", "failed", "not run"
+GENERATED = ("docs/compatibility.md", "docs/conformance.md", "docs/e2e.md", str(PAGE))
+SOURCES = ("--", ".", *(f":!{path}" for path in GENERATED))
+#: The tier that guards every fix.
+AFTER_EVERY_CHANGE = "test"
 
 
 def git(*words: str) -> str:
@@ -24,67 +42,94 @@ def git(*words: str) -> str:
 
 
 def clean_commit() -> str | None:
-    changed = git("status", "--porcelain", "--", ".", *(f":!{path}" for path in GENERATED))
-    return None if changed else git("rev-parse", "HEAD")
+    return None if git("status", "--porcelain", *SOURCES) else git("rev-parse", "HEAD")
 
 
-def recorded(records: Path, tier: str) -> tuple[str, float]:
-    file = records / f"{tier}.json"
-    if not file.exists():
-        return NOT_RUN, 0
-    record = json.loads(file.read_text())
-    return record["result"], record["seconds"]
+def load(tiers: Sequence[Tier], folder: Path) -> None:
+    """Leaves out the attempts on other branches."""
+    history = set(git("rev-list", "HEAD").split())
+    for tier in tiers:
+        attempts = read_attempts(folder, tier.name)
+        tier.attempts = [attempt for attempt in attempts if attempt.commit in history]
+        if foreign := len(attempts) - len(tier.attempts):
+            print(f"verify: {tier.name}: ignoring {foreign} attempts on commits that this branch does not have")
 
 
-def run(records: Path, tier: str, commit: str) -> str | None:
+def is_due(tier: Tier, named: bool) -> bool:
+    if tier.last is None:
+        return True
+
+    changed = bool(git("diff", "--name-only", tier.last.commit, "HEAD", *SOURCES))
+    if tier.result == FAILED:
+        return named or changed
+    return changed and tier.name == AFTER_EVERY_CHANGE
+
+
+def run(tier: Tier, folder: Path, commit: str) -> str | None:
     """Returns why no further tier may run, if so."""
-    record, log, began = records / f"{tier}.json", records / f"{tier}.log", time.monotonic()
-    record.unlink(missing_ok=True)
-    print(f"verify: {tier}, with its output in {log}", flush=True)
-    command = ["make", "--no-print-directory", "OPTIMISED=1", "PEER=1", tier]
-    with log.open("w") as output, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as make:
+    command = ["make", "--no-print-directory", "OPTIMISED=1", *shlex.split(tier.make)]
+    if tier.attempts and tier.attempts[-1].result != PASSED:
+        command.append("RESUME=1")
+
+    # Saved first, so that the failures in its log are reported even if this process is killed.
+    attempt = Attempt(INTERRUPTED, commit, tier.make, 0, next_log(folder, tier.name))
+    attempt.save()
+    tier.attempts.append(attempt)
+
+    print(f"verify: {tier.name}, estimated at {tier.estimate} minutes, with its output in {attempt.log}", flush=True)
+    began = time.monotonic()
+    with attempt.log.open("w") as output, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as make:
         try:
             status = make.wait()
         except KeyboardInterrupt:
             # The terminal has interrupted the tier too; leaving the block awaits its cleanup.
             status = -1
     if status < 0:
-        return f"{tier} was interrupted"
+        return f"{tier.name} was interrupted"
     if clean_commit() != commit:
-        return f"the clone changed while {tier} ran (see `git status`), so its result is not recorded"
-    part = record.with_suffix(".part")
-    part.write_text(json.dumps({"result": FAILED if status else PASSED, "seconds": round(time.monotonic() - began)}))
-    part.replace(record)
+        return f"the clone changed while {tier.name} ran (see `git status`), so its result is not recorded"
+
+    tier.attempts[-1] = replace(attempt, result=FAILED if status else PASSED, seconds=round(time.monotonic() - began))
+    tier.attempts[-1].save()
     return None
 
 
-def print_table(records: Path, tiers: Sequence[str]) -> None:
-    results = {tier: recorded(records, tier) for tier in tiers}
-    width = max(map(len, ["tier", *tiers]))
-    print(f"\n{'tier':{width}}  result   minutes")
-    for tier, (result, seconds) in results.items():
-        print(f"{tier:{width}}  {result:7}  {'-' if result == NOT_RUN else f'{seconds / 60:.1f}':>7}")
-    counts = (f"{[result for result, _ in results.values()].count(kind)} {kind}" for kind in (PASSED, FAILED, NOT_RUN))
-    print(f"{', '.join(counts)}; logs are in {records}")
+def print_table(tiers: Sequence[Tier], folder: Path) -> None:
+    width = max(len("tier"), *(len(tier.name) for tier in tiers))
+    print(f"\n{'tier':{width}}  result   commit    minutes  estimate")
+    for tier in tiers:
+        commit = tier.last.commit[:8] if tier.last else "-"
+        minutes = f"{tier.last.seconds / 60:.1f}" if tier.last else "-"
+        print(f"{tier.name:{width}}  {tier.result:7}  {commit:8}  {minutes:>7}  {tier.estimate:8}")
+    print(f"{report.summary(tiers)}; logs are in {folder}")
 
 
-def main(tiers: Sequence[str]) -> int:
-    named = os.environ.get("TIERS", "").replace(",", " ").split()
-    if unknown := [tier for tier in named if tier not in tiers]:
-        sys.exit(f"verify: unknown tier {unknown[0]!r}; the tiers are: {' '.join(tiers)}")
+def main(tiers: Sequence[Tier]) -> int:
+    by_name = {tier.name: tier for tier in tiers}
+    named = list(dict.fromkeys(os.environ.get("TIERS", "").replace(",", " ").split()))
+    if unknown := [name for name in named if name not in by_name]:
+        sys.exit(f"verify: unknown tier {unknown[0]!r}; the tiers are: {' '.join(by_name)}")
     if not (commit := clean_commit()):
         sys.exit("verify: results are recorded by commit, so commit or stash your changes first")
+
+    version = tomllib.loads(Path("Cargo.toml").read_text())["workspace"]["package"]["version"]
     cache = os.environ.get("QUORATE_CACHE") or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "quorate")
-    records = Path(cache, "verify", commit)
-    records.mkdir(parents=True, exist_ok=True)
-    kept = () if os.environ.get("AGAIN") else (PASSED,) if named else (PASSED, FAILED)
-    pending = [tier for tier in named or tiers if recorded(records, tier)[0] not in kept]
-    stopped = next(filter(None, (run(records, tier, commit) for tier in pending)), None)
-    print_table(records, tiers)
+    folder = Path(cache, "verify", version)
+    folder.mkdir(parents=True, exist_ok=True)
+    load(tiers, folder)
+
+    selected = [by_name[name] for name in named] or [tier for tier in tiers if not tier.optional]
+    pending = [tier for tier in selected if os.environ.get("AGAIN") or is_due(tier, bool(named))]
+    stopped = next(filter(None, (run(tier, folder, commit) for tier in pending)), None)
+
+    PAGE.write_text(report.page(version, tiers))
+    print_table([tier for tier in tiers if tier.last or not tier.optional], folder)
     if stopped:
         sys.exit(f"verify: {stopped}")
-    return 0 if all(recorded(records, tier)[0] == PASSED for tier in named or tiers) else 1
+    return 0 if all(tier.result == PASSED for tier in selected) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    sys.exit(main(read_tiers(Path(sys.argv[1]))))
