@@ -76,11 +76,13 @@ else
 endif
 
 # The builds are sub-makes, because only a make that starts after `pgo` sees its profile.
+release: START := $(shell git rev-parse HEAD 2>/dev/null)
 release: ## The files to publish, checked, in publish/ of the target directory; ARCHES='amd64 arm64' for both (on x86-64, `make pgo` first)
-	@[ -z "$$(git status --porcelain)" ] || { echo 'make release: a release is built from a commit; commit your changes first' >&2; exit 1; }
+	@[ -n "$(START)" ] && [ -z "$$(git status --porcelain)" ] || { echo 'make release: a release is built from a commit; commit your changes first' >&2; exit 1; }
 	if [ "$$(uname -m)" = x86_64 ] && [ ! -e $(PGO)/use.toml ]; then $(MAKE) pgo; fi
 	rm -rf $(TARGET)/publish
 	for arch in $(or $(ARCHES),$$(dpkg --print-architecture)); do $(MAKE) dist ARCH=$$arch DIST=$(TARGET)/publish || exit; done
+	@[ "$$(git rev-parse HEAD; git status --porcelain)" = $(START) ] || { rm -rf $(TARGET)/publish; echo 'make release: the clone changed during the build; run it again' >&2; exit 1; }
 	src/release/check $(TARGET)/publish
 
 image: setup-dist build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory

@@ -35,9 +35,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # On Debian 12, so that the programs ask for no newer C library than that has. `make pgo` runs a cluster, which needs the privileges.
+    # It needs the host's cgroups too: the root of a container's own has processes, so it cannot pass controllers on to pods.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init --volume /tmp
+      options: --privileged --cgroupns host --init --volume /tmp
     steps:
       - uses: actions/checkout@v4
         with:

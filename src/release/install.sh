@@ -13,13 +13,14 @@ Installs Quorate from the release's files at URL or in DIR, once their checksum 
   server                  Also start a cluster of one member, with a node on this machine
   node                    Also join this machine to a cluster as a node
 
-  --address IP            server: where others reach it [default: the address of the default route]
+  --address IP            Where others reach this machine [default: the address of the default route]
+                          A server with an IPv6 address starts an IPv6-only cluster
   --join ADDR:PORT,...    node: members of the cluster
   --token-file FILE       node: holds what `quorate token create` printed [default: $QUORATE_TOKEN]
-  --name NAME             [default: the host name]
+  --name NAME             [default: the host name, up to its first dot]
   --image-archives FILES  Image archives for the node to load, separated by commas
   --tarball               Unpack the tarball into /usr/local, even where apt could install the package
-  --upgrade               Replace another version that is installed; restarts nothing
+  --upgrade               Replace the installed version or build; restarts nothing
   --timeout SECONDS       How long to wait for a service to become ready [default: 120]
 
 Files that exist in /etc/quorate are used as they are, and a service that runs is left alone.
@@ -59,9 +60,8 @@ parse() {
   done
 
   [ -n "$from" ] || fail "--from is missing; give the URL or the directory that holds the release's SHA256SUMS"
-  [ -z "$address" ] || [ "$role" = server ] || fail '--address needs the word server; see --help'
   [ -z "$join$token_file" ] || [ "$role" = node ] || fail '--join and --token-file need the word node; see --help'
-  [ -z "$name$archives" ] || [ -n "$role" ] || fail '--name and --image-archives need the word server or node; see --help'
+  [ -z "$address$name$archives" ] || [ -n "$role" ] || fail '--address, --name and --image-archives need the word server or node; see --help'
 }
 
 set_option() { # OPTION VALUE
@@ -87,6 +87,7 @@ check_machine() {
     aarch64 | arm64) architecture=arm64 ;;
     *) fail "there is no release for $(uname -m); Quorate runs on x86-64 and arm64" ;;
   esac
+  [ "$(getconf LONG_BIT 2>/dev/null)" != 32 ] || fail 'this is a 32-bit system on a 64-bit kernel; Quorate needs a 64-bit system'
   [ "$(id -u)" = 0 ] || fail 'this needs root; run it with sudo'
   has sha256sum || fail 'sha256sum is missing; install coreutils'
   [ -z "$role" ] || [ -d "$root/run/systemd/system" ] ||
@@ -118,6 +119,26 @@ check_setting() { # FILE KEY VALUE
     fail "$1 exists and does not have '$2: $3'; edit it and restart its service, or leave out the option"
 }
 
+# Settings outlive a failed start, and a second run cannot change them, so they are checked before they are written.
+check_name() {
+  member=${name:-$(uname -n | cut -d. -f1 | tr '[:upper:]' '[:lower:]')}
+  label='[a-z0-9]([a-z0-9-]*[a-z0-9])?'
+  { [ ${#member} -le 63 ] && echo "$member" | grep -qxE "$label(\\.$label)*"; } ||
+    fail "invalid node name \"$member\"; choose one with --name (example: node-1)"
+}
+
+check_address() {
+  [ -z "$address" ] || ip -o address | tr / ' ' | grep -qiF " $address " ||
+    fail "$address is not an address of this machine; choose one from \`ip address\`"
+}
+
+check_ports() { # PORT...
+  for port; do
+    [ -z "$(ss -Hltn "sport = :$port" 2>/dev/null)" ] ||
+      fail "port $port is in use, perhaps by another Kubernetes; stop the program that \`ss -ltnp\` shows, and run this again"
+  done
+}
+
 check_role() {
   if [ "$role" = server ]; then
     check_setting "$etc/server.yaml" listen "$address"
@@ -128,6 +149,7 @@ check_role() {
       fi
       [ ! -e "$etc/node.yaml" ] || grep -qF "$WRITTEN_FOR_SERVER" "$etc/node.yaml" ||
         fail "$etc/node.yaml makes this machine a node of another cluster; remove that node first"
+      check_name
     elif [ ! -e "$etc/node.yaml" ]; then
       return
     fi
@@ -153,8 +175,10 @@ check_join() {
     token=$(tr -d ' \r\n' <"$token_file")
   fi
   check "$token" '0-9a-zA-Z.:_=+/-' token "the line that \`quorate token create\` prints"
+  check_setting "$etc/node.yaml" node-address "$address"
   [ ! -e "$etc/node.yaml" ] || return 0
 
+  check_name
   ! is_active quorate-node || fail "a node runs already, but there is no $etc/node.yaml; write that file with the node's flags"
   [ -n "$join" ] || fail 'a node needs --join with the address of a member, such as 10.0.0.1:6443'
   for member in $(echo "$join" | tr , ' '); do
@@ -198,7 +222,8 @@ is_complete() {
 
 install_programs() {
   installed=$("$quorate" --version 2>/dev/null | sed -n 's/^quorate \([^+ ]*\).*/\1/p')
-  if [ "$installed" = "$version" ] && is_complete; then
+  # Builds of different commits can have the same version.
+  if [ "$installed" = "$version" ] && [ -z "$upgrade" ] && is_complete; then
     say "Quorate $version is installed already"
     return
   fi
@@ -218,11 +243,11 @@ install_programs() {
 install_package() {
   # Ubuntu's needrestart would restart a member whose program has been replaced.
   set -- env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qq -o DPkg::Lock::Timeout=300
-  "$@" install --yes --no-remove "$work/$file" 2>/dev/null && return
+  "$@" install --reinstall --yes --no-remove "$work/$file" 2>/dev/null && return
   # A new machine's lists are empty or stale.
-  "$@" update && "$@" install --yes --no-remove "$work/$file" && return
+  "$@" update && "$@" install --reinstall --yes --no-remove "$work/$file" && return
   # A machine without a network may still have all that the package depends on.
-  "$@" install --yes --no-remove --no-install-recommends "$work/$file" ||
+  "$@" install --reinstall --yes --no-remove --no-install-recommends "$work/$file" ||
     fail "apt could not install $file; fix what it reports, and run this again"
 }
 
@@ -241,6 +266,11 @@ install_tarball() {
   # Last, so that an interrupted installation does not count as complete.
   mv -f "$quorate.new" "$quorate"
   [ ! -d "$root/run/systemd/system" ] || systemctl daemon-reload
+
+  # As on SUSE's default Btrfs layout.
+  if mountpoint -q "$prefix" 2>/dev/null; then
+    say "warning: $prefix is a separate mount, so systemd may not find the units at boot; copy $prefix/lib/systemd/system/quorate*.service to /etc/systemd/system" >&2
+  fi
 }
 
 # Only root can read it, and it is never seen half written.
@@ -252,7 +282,9 @@ write() { # FILE, with its content on standard input
 }
 
 write_node_settings() { # COMMENT
-  # Not checked earlier, since the release itself has an archive.
+  # Not checked earlier, since the package brings iproute2, and the release itself has an archive.
+  check_address
+  check_ports 10250
   for archive in $(echo "$archives" | tr , ' '); do
     [ -f "$archive" ] || fail "--image-archives: there is no file $archive; correct its path, and run this again"
   done
@@ -261,6 +293,7 @@ write_node_settings() { # COMMENT
     echo "$1"
     echo "join: [\"$join\"]" | sed 's/,/", "/g'
     [ -z "$name" ] || echo "name: \"$name\""
+    [ -z "$address" ] || echo "node-address: \"$address\""
     [ -z "$archives" ] || echo "image-archives: [$archives]"
   } | write "$etc/node.yaml"
 }
@@ -275,7 +308,7 @@ write_token() { # TOKEN, or nothing to remove it
 
 # The units wait without a limit, for a quorum or a member, so a blocking start could hang without a word.
 start() { # start|restart UNIT
-  systemctl enable --quiet "$2"
+  systemctl enable --quiet "$2" || fail "cannot enable $2.service; if it is masked, run \`systemctl unmask $2\`, then run this again"
   systemctl "$1" --no-block "$2"
   say "waiting for $2.service"
 
@@ -289,25 +322,32 @@ start() { # start|restart UNIT
   done
 }
 
+server_settings() {
+  cat <<SETTINGS
+# The flags of \`quorate server\`.
+name: "$member"
+listen: "$host:6443"
+listen-peer: "$host:2380"
+initial-members: ["$member=$host:2380"]
+kubeconfig: $data/kubeconfig
+SETTINGS
+  # A node refuses pod ranges of another IP family than its address.
+  case $address in *:*) printf '%s\n' 'cluster-cidr: "fd00:10:244::/56"' 'service-cidr: "fd00:10:96::/112"' ;; esac
+}
+
 bootstrap() {
   # This only asks the routing table; no packet is sent.
   [ -n "$address" ] || address=$(ip -o route get 192.0.2.1 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p')
-  [ -n "$address" ] || fail 'this machine has no default route; give its address by --address'
-  ip -o address | tr / ' ' | grep -qiF " $address " || fail "$address is not an address of this machine; choose one from \`ip address\`"
-  case $address in *:*) address="[$address]" ;; esac
-  join=$address:6443
-  member=${name:-$(uname -n | tr '[:upper:]' '[:lower:]')}
+  [ -n "$address" ] || fail 'this machine has no IPv4 default route; give its address by --address'
+  check_ports 6443 2380
+
+  host=$address
+  case $address in *:*) host="[$address]" ;; esac
+  join=$host:6443
 
   # In this order, because a second run takes server.yaml as the sign that both are written.
   write_node_settings "$WRITTEN_FOR_SERVER"
-  write "$etc/server.yaml" <<SETTINGS
-# The flags of \`quorate server\`.
-name: "$member"
-listen: "$address:6443"
-listen-peer: "$address:2380"
-initial-members: ["$member=$address:2380"]
-kubeconfig: $data/kubeconfig
-SETTINGS
+  server_settings | write "$etc/server.yaml"
 }
 
 start_server() {
@@ -326,6 +366,8 @@ start_server() {
 
 start_node() {
   if is_active quorate-node; then
+    # An earlier run may have timed out before the node joined.
+    if [ -n "$token" ] && printf 'QUORATE_TOKEN=%s\n' "$token" | grep -qsxFf - "$etc/node.env"; then write_token ''; fi
     say 'quorate-node.service runs already'
     return
   fi

@@ -14,10 +14,14 @@ TOOLS = "sh cat chmod cp curl cut date env find grep gzip mkdir mktemp mv rm sed
 #: Each logs its arguments and the token in its environment. A unit is active if it has a file in $STATE.
 STAND_INS = {
     "id": 'echo "${FAKE_UID:-0}"',
-    "uname": 'case $1 in -s) echo Linux ;; -m) echo "${FAKE_MACHINE:-x86_64}" ;; -n) echo Host-A ;; esac',
+    "uname": 'case $1 in -s) echo Linux ;; -m) echo "${FAKE_MACHINE:-x86_64}" ;; -n) echo "${FAKE_HOST:-Host-A.example.com}" ;; esac',
     "ip": 'case $2 in route) echo "192.0.2.1 via 10.0.0.254 dev eth0 src 10.0.0.1 uid 0" ;; *) echo "inet 10.0.0.1/24 inet6 fd00::1/64" ;; esac',
+    "getconf": 'echo "${FAKE_BITS:-64}"',
+    "ss": '[ "$2" != "sport = :${FAKE_PORT:-}" ] || echo LISTEN',
+    "mountpoint": '[ -n "${FAKE_MOUNT:-}" ]',
     "journalctl": "echo 'the last line of the log'",
     "systemctl": """case $1 in
+        enable) [ "$3" != "${FAKE_MASKED:-}" ] ;;
         is-active) [ -e "$STATE/$3" ] ;;
         start | restart) [ "$3" = "${FAKE_STUCK:-}" ] || cat "$QUORATE_INSTALL_ROOT/etc/quorate/node.env" >"$STATE/$3" 2>&1 || : ;;
     esac""",

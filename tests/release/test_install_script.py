@@ -60,7 +60,7 @@ class InstallScript(unittest.TestCase):
         expected = ['name: "host-a"', 'listen: "10.0.0.1:6443"', 'listen-peer: "10.0.0.1:2380"']
         expected += ['initial-members: ["host-a=10.0.0.1:2380"]', f"kubeconfig: {self.machine.root}/var/lib/quorate/kubeconfig"]
         self.assertEqual(self.settings("server.yaml"), expected)
-        self.assertEqual(self.settings("node.yaml"), ['join: ["10.0.0.1:6443"]'])
+        self.assertEqual(self.settings("node.yaml"), ['join: ["10.0.0.1:6443"]', 'node-address: "10.0.0.1"'])
         self.assertEqual(self.machine.changes_to_services(), ["enable quorate", "start quorate", "enable quorate-node", "restart quorate-node"])
         self.assertEqual((self.machine.state / "quorate-node").read_text(), f"QUORATE_TOKEN={TOKEN}\n")
         self.assertIn("usr/bin/quorate", self.machine.files())
@@ -69,17 +69,68 @@ class InstallScript(unittest.TestCase):
         self.machine.add(APT)
         archive = f"{self.machine.root}/usr/bin/quorate"
         self.install("server", "--image-archives", archive, FAKE_OFFLINE="1")
-        self.assertEqual(self.settings("node.yaml")[1:], [f"image-archives: [{archive}]"])
+        self.assertEqual(self.settings("node.yaml")[2:], [f"image-archives: [{archive}]"])
 
     def test_a_wrong_address_or_archive_writes_no_settings(self) -> None:
         self.install()
         self.refused("10.0.0.9 is not an address of this machine", "server", "--address", "10.0.0.9")
         self.refused("there is no file /missing.tar", "server", "--image-archives", "/missing.tar")
 
+    # k3s 13846: a machine had only IPv6.
     def test_a_server_on_ipv6(self) -> None:
         for _ in range(2):
             self.install("server", "--address=fd00::1", "--name=a")
-            self.assertEqual(self.settings("node.yaml"), ['join: ["[fd00::1]:6443"]', 'name: "a"'])
+            self.assertEqual(self.settings("node.yaml"), ['join: ["[fd00::1]:6443"]', 'name: "a"', 'node-address: "fd00::1"'])
+            self.assertEqual(self.settings("server.yaml")[-2:], ['cluster-cidr: "fd00:10:244::/56"', 'service-cidr: "fd00:10:96::/112"'])
+
+    def test_a_node_takes_an_address(self) -> None:
+        self.install(*JOIN, "--address", "10.0.0.1", QUORATE_TOKEN=TOKEN)
+        self.assertEqual(self.settings("node.yaml")[1:], ['node-address: "10.0.0.1"'])
+        self.refused("does not have 'node-address: fd00::1'", *JOIN, "--address", "fd00::1")
+
+    # RKE2 7978: a name with an underscore failed without a word.
+    def test_an_invalid_host_name_is_refused_and_can_be_replaced(self) -> None:
+        self.refused('invalid node name "my_host"', "server", FAKE_HOST="my_host")
+        self.refused('invalid node name "my_host"', *JOIN, FAKE_HOST="my_host", QUORATE_TOKEN=TOKEN)
+        for name in ("a-", "a..b", "a" * 64):
+            self.refused("invalid node name", "server", "--name", name)
+        self.install("server", "--name", "a.b", FAKE_HOST="my_host")
+
+    # k3s 60: what was left of another Kubernetes held a port.
+    def test_a_port_in_use_writes_no_settings(self) -> None:
+        self.install()
+        for port in ("6443", "2380", "10250"):
+            self.refused(f"port {port} is in use", "server", FAKE_PORT=port)
+        self.refused("port 10250 is in use", *JOIN, FAKE_PORT="10250", QUORATE_TOKEN=TOKEN)
+
+        self.install("server")
+        self.install("server", FAKE_PORT="6443")
+
+    # RKE2 737 and 3001: nothing started after a reboot.
+    def test_a_separate_usr_local_gets_a_warning(self) -> None:
+        self.assertNotIn("warning", self.install())
+        self.assertIn("systemd may not find the units at boot", self.install("--upgrade", FAKE_MOUNT="1"))
+
+    def test_a_masked_unit_is_named(self) -> None:
+        status, output = self.machine.run("--from", self.source, "server", FAKE_MASKED="quorate")
+        self.assertRegex(output, "install: cannot enable quorate.service;.*unmask")
+        self.assertEqual(status, 1)
+        self.install("server")
+
+    def test_upgrade_replaces_another_build_of_the_same_version(self) -> None:
+        self.install()
+        publish(self.release, "1.0.0", "echo quorate 1.0.0+later")
+        self.install("--upgrade")
+        self.assertIn("later", self.machine.files()["usr/local/bin/quorate"][1])
+
+    def test_a_second_run_removes_the_token_of_a_node_that_joined_late(self) -> None:
+        self.machine.run("--from", self.source, *JOIN, "--timeout", "0", QUORATE_TOKEN=TOKEN, FAKE_STUCK="quorate-node")
+        (self.machine.state / "quorate-node").touch()
+
+        self.install(*JOIN, QUORATE_TOKEN="another.token")
+        self.assertEqual(self.settings("node.env"), [f"QUORATE_TOKEN={TOKEN}"])
+        self.install(*JOIN, QUORATE_TOKEN=TOKEN)
+        self.assertEqual((self.settings("node.env"), self.machine.changes_to_services()), ([], []))
 
     def test_without_apt_the_tarball_is_installed_whatever_the_umask(self) -> None:
         self.install(umask=0o077)
@@ -198,6 +249,8 @@ class InstallScript(unittest.TestCase):
     def test_an_unfit_machine_is_refused_before_anything_changes(self) -> None:
         self.refused("needs root", FAKE_UID="1000")
         self.refused("no release for riscv64", FAKE_MACHINE="riscv64")
+        # k3s 13273: the script installed a program that the machine could not run.
+        self.refused("a 32-bit system", FAKE_MACHINE="aarch64", FAKE_BITS="32")
         (self.machine.programs / "runc").unlink()
         self.refused("a node needs runc", "server")
         (self.machine.root / "run/systemd/system").rmdir()
