@@ -8,7 +8,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 BUILT = $(TARGET)/release
 # Once `make pgo` has recorded a profile, all optimised builds use it.
 PGO = $(TARGET)/pgo
-PROFILED = $(addprefix --config ,$(abspath $(wildcard $(PGO)/use.toml)))
+PROFILED = $(foreach file,$(abspath $(wildcard $(PGO)/use.toml)),--config $(file)$(if $(RUSTFLAGS),$(error RUSTFLAGS would replace the flags of $(file); unset it, or remove that file)))
 # The demo, tests and edits: what plain `cargo build` makes.
 QUICK = $(TARGET)/debug
 cargo = $(CARGO) $(1) --locked
