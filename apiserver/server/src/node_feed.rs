@@ -7,6 +7,7 @@
 mod follower;
 mod journal;
 mod network;
+mod pacer;
 mod peers;
 
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use crate::server::Server;
 use crate::verb::watch::{Bookmarks, STALL_LIMIT};
 use follower::Feed;
 use journal::Cursor;
+use pacer::SnapshotPacer;
 
 const MEDIA_TYPE: &str = "application/vnd.quorate.feed";
 const NETWORK: &str = "networkfeed";
@@ -48,6 +50,7 @@ pub(crate) struct NodeFeeds {
     network: Mutex<Option<Arc<Feed>>>,
     peers: Mutex<Option<Arc<Feed>>>,
     node_shares: KeyedSemaphore<NODE_SUBSCRIPTIONS_MAX>,
+    snapshots: SnapshotPacer,
 }
 
 pub(crate) fn is_asked(info: &RequestInfo) -> bool {
@@ -114,6 +117,11 @@ async fn deliver(
     feed.reach(confirmed).await?;
 
     let mut sent = cursor.and_then(|cursor| changes.borrow().find(cursor));
+    if cursor.is_some() && sent.is_none() {
+        let bytes = changes.borrow().after(&mut None).iter().map(Bytes::len).sum();
+        server.node_feeds().snapshots.admit(clock, bytes).await;
+    }
+
     let mut bookmark_at = clock.now();
     loop {
         let frames: Vec<Bytes> = {
