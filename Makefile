@@ -6,8 +6,9 @@ unexport CARGO
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 # Optimised programs: for users, figures and long runs.
 BUILT = $(TARGET)/release
-# Once `make pgo` has recorded a profile, all optimised builds use it.
-PGO = $(TARGET)/pgo
+# Once `make pgo` has recorded a profile, all optimised builds use it. Another version, dependency or compiler renames
+# the functions, and the profile would silently match none.
+PGO = $(TARGET)/pgo/$(shell { cat Cargo.toml Cargo.lock; rustc -V; } | sha256sum | cut -c1-12)
 PROFILED = $(foreach file,$(abspath $(wildcard $(PGO)/use.toml)),--config $(file)$(if $(RUSTFLAGS),$(error RUSTFLAGS would replace the flags of $(file); unset it, or remove that file)))
 # The demo, tests and edits: what plain `cargo build` makes.
 QUICK = $(TARGET)/debug
