@@ -749,7 +749,7 @@ def creates_with_backups(percent: int) -> tuple[float, float]:
 
 
 def cost_figure() -> None:
-    """What the default backups take from creates. The control has none either, and shows the machine's noise."""
+    """What archiving the log takes from creates, without snapshots and trial restores. The control has no backups either, and shows the noise."""
     percents = {"without": 0, "backups": 10, "control": 0}
     orders = itertools.islice(itertools.cycle(itertools.permutations(percents)), COST_ROUNDS)
     rounds = [{side: creates_with_backups(percents[side]) for side in order} for order in orders]
