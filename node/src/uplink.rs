@@ -29,13 +29,13 @@ use tower::BoxError;
 
 use self::link::Link;
 use crate::balancer::pool::Pool;
-use crate::network::member_feed;
 
 /// A request waits for a connection for this long, and fails then.
 const CONNECTION_WAIT: Duration = Duration::from_secs(2);
 /// A request without an answer for this long has the member probed.
 const SLOW: Duration = Duration::from_secs(1);
 const MEMBERS_PATH: &str = "/quorate/v1/members";
+const NETWORK_FEED: &str = "/networkfeed";
 /// The media type of a stream of Lease renewals, and of its answers.
 pub(crate) const RENEWALS: &str = "application/vnd.quorate.renewals";
 /// On a probe's answer and on that of [`MEMBERS_PATH`]: equal while the latter would be.
@@ -111,7 +111,7 @@ impl Uplink {
     async fn send(&self, request: Request<Body>) -> Result<Answer, BoxError> {
         let mut link = self.usable_link().await?;
         let watches_from = *self.watches_from.lock();
-        let can_wait = link::is_watch(&request) && request.uri().path() != member_feed::NETWORK;
+        let can_wait = link::is_watch(&request) && !request.uri().path().ends_with(NETWORK_FEED);
         if let Some(from) = watches_from.filter(|from| can_wait && *from > self.env.clock.now()) {
             self.env.clock.sleep_until(from).await;
             link = self.usable_link().await?;
