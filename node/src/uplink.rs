@@ -35,7 +35,8 @@ const CONNECTION_WAIT: Duration = Duration::from_secs(2);
 /// A request without an answer for this long has the member probed.
 const SLOW: Duration = Duration::from_secs(1);
 const MEMBERS_PATH: &str = "/quorate/v1/members";
-const NETWORK_FEED: &str = "/networkfeed";
+/// They return together, or a node would send traffic to new pods that its policies do not know yet.
+const FEEDS: [&str; 2] = ["/networkfeed", "/peerfeed"];
 /// The media type of a stream of Lease renewals, and of its answers.
 pub(crate) const RENEWALS: &str = "application/vnd.quorate.renewals";
 /// On a probe's answer and on that of [`MEMBERS_PATH`]: equal while the latter would be.
@@ -67,7 +68,7 @@ struct Uplink {
     /// The last list of members, by its digest.
     members: Mutex<Option<(HeaderValue, Bytes)>>,
     /// Watches wait until then: the nodes that have lost their member together return with their heartbeats first, and
-    /// with the feed of endpoints, on which running pods depend.
+    /// with the feeds, on which running pods depend.
     watches_from: Mutex<Option<Instant>>,
 }
 
@@ -111,7 +112,8 @@ impl Uplink {
     async fn send(&self, request: Request<Body>) -> Result<Answer, BoxError> {
         let mut link = self.usable_link().await?;
         let watches_from = *self.watches_from.lock();
-        let can_wait = link::is_watch(&request) && !request.uri().path().ends_with(NETWORK_FEED);
+        let is_feed = FEEDS.iter().any(|feed| request.uri().path().ends_with(feed));
+        let can_wait = link::is_watch(&request) && !is_feed;
         if let Some(from) = watches_from.filter(|from| can_wait && *from > self.env.clock.now()) {
             self.env.clock.sleep_until(from).await;
             link = self.usable_link().await?;

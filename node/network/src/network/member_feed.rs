@@ -1,6 +1,6 @@
 //! Reads a member's feed, or the plain watches that stand for it where the API server has none.
 //!
-//! The format is described in `docs/decisions/0075-one-connection-and-one-feed.md`.
+//! The format is described in `apiserver/server/src/node_feed/journal.rs`.
 
 mod frames;
 

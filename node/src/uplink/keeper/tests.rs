@@ -149,7 +149,7 @@ async fn probes_are_skipped_while_renewals_confirm_the_last_one() {
 }
 
 #[tokio::test]
-async fn after_the_loss_of_a_crowded_member_the_feed_returns_before_the_watches() {
+async fn after_the_loss_of_a_crowded_member_the_feeds_return_before_the_watches() {
     let mut rig = Rig::connected(PAUSE_MAX, 1).await;
     rig.keeper.current().unwrap().closed.cancel();
     assert!(rig.keeper.check().await);
@@ -158,10 +158,11 @@ async fn after_the_loss_of_a_crowded_member_the_feed_returns_before_the_watches(
     let watch = |path: &str| {
         uplink.send(http::Request::get(format!("{path}?watch=true")).body(kube::client::Body::empty()).unwrap())
     };
+    let feeds = [crate::network::member_feed::NETWORK, "/apis/network.quorate.io/v1/peerfeed"].map(watch);
     let first = tokio::select! {
         biased;
         _ = watch("/api/v1/pods") => "pods",
-        feed = watch(crate::network::member_feed::NETWORK) => feed.map(|_| "feed").unwrap(),
+        answers = futures::future::try_join_all(feeds) => answers.map(|_| "feeds").unwrap(),
     };
-    assert_eq!((first, rig.members[0].probes.load(Ordering::Relaxed)), ("feed", 3));
+    assert_eq!((first, rig.members[0].probes.load(Ordering::Relaxed)), ("feeds", 4));
 }
