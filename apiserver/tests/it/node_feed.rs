@@ -95,6 +95,26 @@ async fn a_node_gets_no_snapshot_from_another_member_that_has_the_same_content()
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_nodes_that_cannot_resume_wait_for_each_other_s_snapshots() {
+    let world = World::new().await;
+    let clock = &world.server.env().clock;
+    world.post("/api/v1/nodes", &json!({"metadata": {"name": "one"}})).await.expect(201);
+    Subscriber::open(&world, "").await.next().await;
+    let time_of_ten = async |after: &str| {
+        let began = clock.now();
+        for _ in 0..10 {
+            assert_eq!(Subscriber::open(&world, after).await.next().await.1, [r#"+nodes "one""#]);
+        }
+        clock.now() - began
+    };
+
+    let new_nodes = time_of_ten("").await;
+    let outdated_nodes = time_of_ten("1.1").await;
+
+    assert!(outdated_nodes > new_nodes, "{outdated_nodes:?} against {new_nodes:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_s_last_bookmark_covers_the_last_moment_of_its_watch() {
     let world = World::bootstrapped(crate::world::configured(|_| {})).await;
     let before = world.post("/api/v1/nodes", &json!({"metadata": {"name": "one"}})).await.expect(201).version();

@@ -21,12 +21,15 @@ pub(super) struct SnapshotPacer {
 impl SnapshotPacer {
     /// Resolves when a snapshot of this size may be sent. A subscriber that leaves before then delays no other.
     pub(super) async fn admit(&self, clock: &Clock, bytes: usize) {
+        let arrived = clock.now();
         let mut next_at = self.next_at.lock().await;
-        if let Some(deadline) = next_at.filter(|deadline| *deadline > clock.now()) {
-            clock.sleep_until(deadline).await;
+        let turn = next_at.map_or(arrived, |next_at| next_at.max(arrived));
+        if turn > clock.now() {
+            clock.sleep_until(turn).await;
         }
 
-        *next_at = Some(clock.now() + Duration::from_secs(bytes as u64) / BYTES_PER_SECOND);
+        // Not from now, or late wake-ups would add up along the queue.
+        *next_at = Some(turn + Duration::from_secs(bytes as u64) / BYTES_PER_SECOND);
     }
 }
 
@@ -53,5 +56,16 @@ mod tests {
         let given_up = clock.timeout(Duration::from_millis(100), admitted_after(60 * ONE_SECOND)).await;
         assert!(given_up.is_err());
         assert_eq!(admitted_after(ONE_SECOND).await, 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn snapshots_that_take_less_than_a_tick_of_the_timer_keep_the_rate() {
+        let clock = Clock::real();
+        let pacer = SnapshotPacer::default();
+        let began = clock.now();
+
+        join_all((0..10_000).map(|_| pacer.admit(&clock, ONE_SECOND / 4000))).await;
+
+        assert_eq!((clock.now() - began).as_secs(), 2);
     }
 }
