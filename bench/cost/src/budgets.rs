@@ -20,7 +20,8 @@ fn allocations_and_reads_stay_within_their_budgets() {
             let count = f64::from(u32::try_from(total).unwrap()) / f64::from(u32::try_from(cost.repetitions).unwrap());
             let budget: f64 = budget.parse().unwrap();
             if count > budget || budget > count * MAX_SLACK + 0.1 {
-                findings.push(format!("{}: {count:.2} {what}, the budget is {budget}", cost.operation));
+                let side = if count > budget { "above" } else { "far below" };
+                findings.push(format!("{}: {count:.2} {what}, {side} the budget of {budget}", cost.operation));
             }
         }
     }

@@ -8,7 +8,9 @@ use quorate_apiserver_storage::Stored;
 /// Is part of the names of the status's only fields that refer to objects.
 const CLAIM_STATUS: &str = "esourceClaimStatus";
 
-/// A hash of a pod's uid and spec. A client that forges a collision only keeps the node from reading what the new spec adds.
+/// A hash of a pod's uid and spec; the mirror annotation cannot change.
+///
+/// A client that forges a collision only keeps the node from reading what the new spec adds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fingerprint {
     spec_bytes: usize,
