@@ -111,7 +111,8 @@ async fn only_nodes_that_cannot_resume_wait_for_each_other_s_snapshots() {
     let new_nodes = time_of_ten("").await;
     let outdated_nodes = time_of_ten("1.1").await;
 
-    assert!(outdated_nodes > new_nodes, "{outdated_nodes:?} against {new_nodes:?}");
+    assert!(new_nodes.is_zero(), "{new_nodes:?}");
+    assert!(outdated_nodes > new_nodes);
 }
 
 #[tokio::test(start_paused = true)]
