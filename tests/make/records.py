@@ -6,6 +6,9 @@ import tomllib
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+#: Committed, so that a pass can go on in another clone. One file for each tier, so that tiers can run side by side.
+RECORDS = Path("tests/make/records")
+
 PASSED = "passed"
 FAILED = "failed"
 INTERRUPTED = "interrupted"
@@ -24,17 +27,8 @@ class Attempt:
     commit: str
     #: The arguments of make, since a tier's size may change later.
     make: str
-    seconds: int
-    log: Path
-
-    def save(self) -> None:
-        part = self.log.with_suffix(".part")
-        part.write_text(json.dumps(asdict(self) | {"log": self.log.name}))
-        part.replace(self.log.with_suffix(".json"))
-
-    def failed_tests(self) -> list[str]:
-        output = self.log.read_text(errors="replace") if self.log.exists() else ""
-        return list(dict.fromkeys("".join(groups) for groups in FAILED_TEST.findall(output)))
+    seconds: int = 0
+    failed_tests: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -61,11 +55,21 @@ def read_tiers(file: Path) -> list[Tier]:
     return [Tier(name, **({"make": name} | fields)) for name, fields in tomllib.loads(file.read_text()).items()]
 
 
-def read_attempts(folder: Path, tier: str) -> list[Attempt]:
-    records = [json.loads(file.read_text()) for file in sorted(folder.glob(f"{tier}.*.json"))]
-    return [Attempt(**record | {"log": folder / record["log"]}) for record in records]
+def read_attempts(tier: str, version: str) -> list[Attempt]:
+    file = RECORDS / f"{tier}.json"
+    record = json.loads(file.read_text()) if file.exists() else {}
+    return [Attempt(**fields) for fields in record["attempts"]] if record.get("version") == version else []
 
 
-def next_log(folder: Path, tier: str) -> Path:
-    numbers = [int(file.suffixes[-2][1:]) for file in folder.glob(f"{tier}.*.json")]
-    return folder / f"{tier}.{max(numbers, default=0) + 1:03}.log"
+def save_attempts(tier: Tier, version: str) -> None:
+    record = {"version": version, "attempts": [asdict(attempt) for attempt in tier.attempts]}
+    RECORDS.mkdir(parents=True, exist_ok=True)
+
+    part = RECORDS / f"{tier.name}.part"
+    part.write_text(json.dumps(record, indent=2) + "\n")
+    part.replace(part.with_suffix(".json"))
+
+
+def failed_tests(log: Path) -> list[str]:
+    output = log.read_text(errors="replace") if log.exists() else ""
+    return list(dict.fromkeys("".join(groups) for groups in FAILED_TEST.findall(output)))

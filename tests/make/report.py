@@ -45,9 +45,8 @@ def outcome(later: Sequence[Attempt], failed: Attempt) -> str:
 
 def failure_rows(tier: Tier) -> Iterator[str]:
     for index, attempt in enumerate(tier.attempts):
-        tests = [] if attempt.result == PASSED else attempt.failed_tests()
-        if attempt.result == FAILED or tests:
-            what = "<br>".join(map(code, tests)) or "The tier; its log names no single test."
+        if attempt.result == FAILED or attempt.failed_tests:
+            what = "<br>".join(map(code, attempt.failed_tests)) or "The tier; its log names no single test."
             yield row(code(tier.name), attempt.commit[:8], what, outcome(tier.attempts[index + 1 :], attempt))
 
 
@@ -59,7 +58,7 @@ def page(version: str, tiers: Sequence[Tier]) -> str:
     lines = [
         "# Verification",
         "",
-        "<!-- Written by `make verify` from its records. -->",
+        "<!-- Written by `make verify` from tests/make/records. -->",
         "",
         f"The results of [`make verify`](../tests/README.md#make-verify) for version {version}, on optimised programs: **{summary(shown)}.**",
         "After a fix, only the tier that failed and `test` run again, so each result names its commit. Brackets give the size of a tier that differs",

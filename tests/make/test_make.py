@@ -22,6 +22,8 @@ bad:
 \t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo '[node it] test a::b ... FAILED'; echo 'FAILED   12 s  [sig] a | b'; exit 1; }
 killed:
 \t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo 'machine: reboot FAILED'; kill -KILL $$PPID; }
+fatal:
+\t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo 'machine: reboot FAILED'; kill -KILL $$(ps -o ppid= -p $$PPID); }
 writes:
 \t@touch docs/e2e.md
 edits:
@@ -80,6 +82,25 @@ class Verify(unittest.TestCase):
                 f"| `bad` | {self.first} | `a::b`<br>`[sig] a \\| b` | **Failed, and has not passed since.** |",
                 f"| `killed` | {self.first} | `reboot` | Passed on a later attempt, with no change. |",
             ],
+        )
+
+    def test_a_pass_goes_on_in_another_clone_without_the_logs(self) -> None:
+        self.assertEqual(self.verify("good bad last", TIERS="good bad"), (1, ["good", "bad"]))
+        failures = self.page_after("Failures and second attempts")
+        self.commit("docs/e2e.md", "generated")
+
+        self.git("clone", ".", "../other")
+        self.clone = self.home / "other"
+        self.assertEqual(self.verify("good bad last", QUORATE_CACHE=str(self.home / "empty")), (1, ["last-small form"]))
+        self.assertEqual(self.page_after("Failures and second attempts"), failures)
+
+    def test_the_failures_of_a_killed_run_are_reported(self) -> None:
+        self.assertEqual(self.verify("fatal"), (-9, ["fatal"]))
+        (self.home / "fixed").touch()
+        self.assertEqual(self.verify("fatal"), (0, ["fatal1"]))
+        self.assertEqual(
+            self.page_after("Failures and second attempts")[2:],
+            [f"| `fatal` | {self.first} | `reboot` | Passed on a later attempt, with no change. |"],
         )
 
     def test_named_tiers_run_until_they_pass(self) -> None:

@@ -1,4 +1,4 @@
-"""Runs the tiers of `make verify`, records each attempt outside the clone, and writes docs/verification.md.
+"""Runs the tiers of `make verify`, records each attempt in tests/make/records, and writes docs/verification.md.
 
     verify.py TIERS-FILE
 
@@ -22,16 +22,18 @@ from records import (
     FAILED,
     INTERRUPTED,
     PASSED,
+    RECORDS,
     Attempt,
     Tier,
-    next_log,
+    failed_tests,
     read_attempts,
     read_tiers,
+    save_attempts,
 )
 
 PAGE = Path("docs/verification.md")
 #: Tiers rewrite these, which changes no program.
-GENERATED = ("docs/compatibility.md", "docs/conformance.md", "docs/e2e.md", str(PAGE))
+GENERATED = ("docs/compatibility.md", "docs/conformance.md", "docs/e2e.md", str(PAGE), str(RECORDS))
 SOURCES = ("--", ".", *(f":!{path}" for path in GENERATED))
 #: The tier that guards every fix.
 AFTER_EVERY_CHANGE = "test"
@@ -45,14 +47,22 @@ def clean_commit() -> str | None:
     return None if git("status", "--porcelain", *SOURCES) else git("rev-parse", "HEAD")
 
 
-def load(tiers: Sequence[Tier], folder: Path) -> None:
+def last_log(tier: Tier, folder: Path) -> Path:
+    return folder / f"{tier.name}.{len(tier.attempts):03}.log"
+
+
+def load(tiers: Sequence[Tier], version: str, folder: Path) -> None:
     """Leaves out the attempts on other branches."""
     history = set(git("rev-list", "HEAD").split())
     for tier in tiers:
-        attempts = read_attempts(folder, tier.name)
+        attempts = read_attempts(tier.name, version)
         tier.attempts = [attempt for attempt in attempts if attempt.commit in history]
         if foreign := len(attempts) - len(tier.attempts):
             print(f"verify: {tier.name}: ignoring {foreign} attempts on commits that this branch does not have")
+
+        # A run that was killed could not record the tests that had failed by then.
+        if tier.attempts and tier.attempts[-1].result == INTERRUPTED and (failed := failed_tests(last_log(tier, folder))):
+            tier.attempts[-1] = replace(tier.attempts[-1], failed_tests=failed)
 
 
 def is_due(tier: Tier, named: bool) -> bool:
@@ -65,33 +75,37 @@ def is_due(tier: Tier, named: bool) -> bool:
     return changed and tier.name == AFTER_EVERY_CHANGE
 
 
-def run(tier: Tier, folder: Path, commit: str) -> str | None:
+def run(tier: Tier, version: str, folder: Path, commit: str) -> str | None:
     """Returns why no further tier may run, if so."""
     command = ["make", "--no-print-directory", "OPTIMISED=1", *shlex.split(tier.make)]
     if tier.attempts and tier.attempts[-1].result != PASSED:
         command.append("RESUME=1")
 
     # Saved first, so that the failures in its log are reported even if this process is killed.
-    attempt = Attempt(INTERRUPTED, commit, tier.make, 0, next_log(folder, tier.name))
-    attempt.save()
-    tier.attempts.append(attempt)
+    tier.attempts.append(Attempt(INTERRUPTED, commit, tier.make))
+    save_attempts(tier, version)
+    log = last_log(tier, folder)
 
-    print(f"verify: {tier.name}, estimated at {tier.estimate} minutes, with its output in {attempt.log}", flush=True)
+    print(f"verify: {tier.name}, estimated at {tier.estimate} minutes, with its output in {log}", flush=True)
     began = time.monotonic()
-    with attempt.log.open("w") as output, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as make:
+    with log.open("w") as output, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as make:
         try:
             status = make.wait()
         except KeyboardInterrupt:
             # The terminal has interrupted the tier too; leaving the block awaits its cleanup.
             status = -1
-    if status < 0:
-        return f"{tier.name} was interrupted"
-    if clean_commit() != commit:
-        return f"the clone changed while {tier.name} ran (see `git status`), so its result is not recorded"
 
-    tier.attempts[-1] = replace(attempt, result=FAILED if status else PASSED, seconds=round(time.monotonic() - began))
-    tier.attempts[-1].save()
-    return None
+    result = FAILED if status else PASSED
+    stopped = None
+    if status < 0:
+        stopped = f"{tier.name} was interrupted"
+    elif clean_commit() != commit:
+        stopped = f"the clone changed while {tier.name} ran (see `git status`), so its result is not recorded"
+
+    seconds = round(time.monotonic() - began)
+    tier.attempts[-1] = Attempt(INTERRUPTED if stopped else result, commit, tier.make, seconds, failed_tests(log) if status else [])
+    save_attempts(tier, version)
+    return stopped
 
 
 def print_table(tiers: Sequence[Tier], folder: Path) -> None:
@@ -116,12 +130,14 @@ def main(tiers: Sequence[Tier]) -> int:
     cache = os.environ.get("QUORATE_CACHE") or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "quorate")
     folder = Path(cache, "verify", version)
     folder.mkdir(parents=True, exist_ok=True)
-    load(tiers, folder)
+    load(tiers, version, folder)
 
     selected = [by_name[name] for name in named] or [tier for tier in tiers if not tier.optional]
     pending = [tier for tier in selected if os.environ.get("AGAIN") or is_due(tier, bool(named))]
-    stopped = next(filter(None, (run(tier, folder, commit) for tier in pending)), None)
+    stopped = next(filter(None, (run(tier, version, folder, commit) for tier in pending)), None)
 
+    # Another run may have recorded other tiers meanwhile.
+    load(tiers, version, folder)
     PAGE.write_text(report.page(version, tiers))
     print_table([tier for tier in tiers if tier.last or not tier.optional], folder)
     if stopped:
