@@ -148,7 +148,7 @@ check_role() {
         fail "this machine has a member already, but no $etc/server.yaml; write that file with the member's flags"
       fi
       [ ! -e "$etc/node.yaml" ] || grep -qF "$WRITTEN_FOR_SERVER" "$etc/node.yaml" ||
-        fail "$etc/node.yaml makes this machine a node of another cluster; remove that node first"
+        fail "$etc/node.yaml makes this machine a node of another cluster; remove that node and this file first"
       check_name
     elif [ ! -e "$etc/node.yaml" ]; then
       return
@@ -181,8 +181,8 @@ check_join() {
   check_name
   ! is_active quorate-node || fail "a node runs already, but there is no $etc/node.yaml; write that file with the node's flags"
   [ -n "$join" ] || fail 'a node needs --join with the address of a member, such as 10.0.0.1:6443'
-  for member in $(echo "$join" | tr , ' '); do
-    case $member in *:*[0-9]) ;; *) fail "--join: $member has no port (example: 10.0.0.1:6443)" ;; esac
+  for endpoint in $(echo "$join" | tr , ' '); do
+    case $endpoint in *:*[0-9]) ;; *) fail "--join: $endpoint has no port (example: 10.0.0.1:6443)" ;; esac
   done
   [ -n "$token" ] || fail "a node needs a token; run \`quorate token create\` on a server, and pass it by --token-file or QUORATE_TOKEN"
 }
@@ -215,9 +215,11 @@ choose_file() {
   read -r checksum file version <"$work/candidates"
 }
 
+is_configured() { [ "$(dpkg-query -W -f '${db:Status-Status}' quorate 2>/dev/null)" = installed ]; }
+
 is_complete() {
   [ -e "$prefix/lib/systemd/system/quorate.service" ] || return 1
-  [ $method = tarball ] || [ "$(dpkg-query -W -f '${db:Status-Status}' quorate 2>/dev/null)" = installed ]
+  [ $method = tarball ] || is_configured
 }
 
 install_programs() {
@@ -227,8 +229,10 @@ install_programs() {
     say "Quorate $version is installed already"
     return
   fi
-  [ -z "$installed" ] || [ "$installed" = "$version" ] || [ -n "$upgrade" ] ||
-    fail "Quorate $installed is installed, and $from has $version; add --upgrade to replace it"
+  if [ -n "$installed" ] && [ -z "$upgrade" ]; then
+    [ "$installed" = "$version" ] || fail "Quorate $installed is installed, and $from has $version; add --upgrade to replace it"
+    [ $method = package ] || fail "$quorate was installed without its units, and may be another build; add --upgrade to replace it"
+  fi
 
   fetch "$file"
   actual=$(sha256sum <"$work/$file" | cut -c1-64)
@@ -240,15 +244,34 @@ install_programs() {
   [ -z "$installed" ] || say 'nothing was restarted; restart the members one at a time, and then the nodes'
 }
 
+run_apt() { # WORD...
+  # Ubuntu's needrestart would restart a member whose program has been replaced. dpkg would ask about containerd's settings.
+  env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qq -o DPkg::Lock::Timeout=$APT_LOCK_SECONDS \
+    -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@"
+}
+
+# apt does not wait for the lock of its lists, which the daily update holds at a first boot.
+update_lists() {
+  deadline=$(($(date +%s) + APT_LOCK_SECONDS))
+  until run_apt update 2>"$work/errors"; do
+    if ! grep -q 'Could not get lock' "$work/errors" || [ "$(date +%s)" -ge $deadline ]; then
+      cat "$work/errors" >&2
+      return 1
+    fi
+    sleep 1
+  done
+}
+
 install_package() {
-  # Ubuntu's needrestart would restart a member whose program has been replaced.
-  set -- env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qq -o DPkg::Lock::Timeout=300
-  "$@" install --reinstall --yes --no-remove "$work/$file" 2>/dev/null && return
+  set -- install --yes --no-remove ${upgrade:+--allow-downgrades}
+  # apt finishes an interrupted installation only without this flag.
+  ! is_configured || set -- "$@" --reinstall
+
+  run_apt "$@" "$work/$file" 2>/dev/null && return
   # A new machine's lists are empty or stale.
-  "$@" update && "$@" install --reinstall --yes --no-remove "$work/$file" && return
+  update_lists && run_apt "$@" "$work/$file" && return
   # A machine without a network may still have all that the package depends on.
-  "$@" install --reinstall --yes --no-remove --no-install-recommends "$work/$file" ||
-    fail "apt could not install $file; fix what it reports, and run this again"
+  run_apt "$@" --no-install-recommends "$work/$file" || fail "apt could not install $file; fix what it reports, and run this again"
 }
 
 install_tarball() {
@@ -292,7 +315,8 @@ write_node_settings() { # COMMENT
   {
     echo "$1"
     echo "join: [\"$join\"]" | sed 's/,/", "/g'
-    [ -z "$name" ] || echo "name: \"$name\""
+    # A node cannot change its name, but its host can.
+    echo "name: \"$member\""
     [ -z "$address" ] || echo "node-address: \"$address\""
     [ -z "$archives" ] || echo "image-archives: [$archives]"
   } | write "$etc/node.yaml"
@@ -395,6 +419,7 @@ main() {
   etc=$root/etc/quorate
   data=$root/var/lib/quorate
   WRITTEN_FOR_SERVER="# The flags of \`quorate node\`, for the member on this machine."
+  APT_LOCK_SECONDS=300
   export LC_ALL=C PATH="$PATH:$root/usr/sbin:$root/sbin"
   umask 022
   set -f

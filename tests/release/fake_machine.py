@@ -30,9 +30,11 @@ STAND_INS = {
     "nft": "",
 }
 #: The fake package is a tarball too. With FAKE_STALE_LISTS, it installs only after an update; with FAKE_OFFLINE, only alone.
+#: The first update finds the lists locked.
 APT = {
     "apt-get": """for last; do :; done
         case "$*" in *--no-install-recommends*) ;; *) [ -z "${FAKE_OFFLINE:-}" ] || exit 100 ;; esac
+        [ "$last" != update ] || [ -e "$STATE/tried" ] || { echo 'E: Could not get lock' >&2; : >"$STATE/tried"; exit 100; }
         [ "$last" != update ] || exec cp /dev/null "$STATE/updated"
         [ -z "${FAKE_STALE_LISTS:-}" ] || [ -e "$STATE/updated" ] || exit 100
         [ "$NEEDRESTART_SUSPEND" = 1 ] && tar -C "$QUORATE_INSTALL_ROOT/usr" --strip-components=1 -xzf "$last" """,

@@ -60,7 +60,7 @@ class InstallScript(unittest.TestCase):
         expected = ['name: "host-a"', 'listen: "10.0.0.1:6443"', 'listen-peer: "10.0.0.1:2380"']
         expected += ['initial-members: ["host-a=10.0.0.1:2380"]', f"kubeconfig: {self.machine.root}/var/lib/quorate/kubeconfig"]
         self.assertEqual(self.settings("server.yaml"), expected)
-        self.assertEqual(self.settings("node.yaml"), ['join: ["10.0.0.1:6443"]', 'node-address: "10.0.0.1"'])
+        self.assertEqual(self.settings("node.yaml"), ['join: ["10.0.0.1:6443"]', 'name: "host-a"', 'node-address: "10.0.0.1"'])
         self.assertEqual(self.machine.changes_to_services(), ["enable quorate", "start quorate", "enable quorate-node", "restart quorate-node"])
         self.assertEqual((self.machine.state / "quorate-node").read_text(), f"QUORATE_TOKEN={TOKEN}\n")
         self.assertIn("usr/bin/quorate", self.machine.files())
@@ -69,7 +69,7 @@ class InstallScript(unittest.TestCase):
         self.machine.add(APT)
         archive = f"{self.machine.root}/usr/bin/quorate"
         self.install("server", "--image-archives", archive, FAKE_OFFLINE="1")
-        self.assertEqual(self.settings("node.yaml")[2:], [f"image-archives: [{archive}]"])
+        self.assertEqual(self.settings("node.yaml")[3:], [f"image-archives: [{archive}]"])
 
     def test_a_wrong_address_or_archive_writes_no_settings(self) -> None:
         self.install()
@@ -85,7 +85,7 @@ class InstallScript(unittest.TestCase):
 
     def test_a_node_takes_an_address(self) -> None:
         self.install(*JOIN, "--address", "10.0.0.1", QUORATE_TOKEN=TOKEN)
-        self.assertEqual(self.settings("node.yaml")[1:], ['node-address: "10.0.0.1"'])
+        self.assertEqual(self.settings("node.yaml")[2:], ['node-address: "10.0.0.1"'])
         self.refused("does not have 'node-address: fd00::1'", *JOIN, "--address", "fd00::1")
 
     # RKE2 7978: a name with an underscore failed without a word.
@@ -122,6 +122,12 @@ class InstallScript(unittest.TestCase):
         publish(self.release, "1.0.0", "echo quorate 1.0.0+later")
         self.install("--upgrade")
         self.assertIn("later", self.machine.files()["usr/local/bin/quorate"][1])
+
+    def test_a_binary_that_the_user_installed_is_replaced_only_by_upgrade(self) -> None:
+        self.install()
+        (self.machine.root / "usr/local/lib/systemd/system/quorate.service").unlink()
+        self.refused("was installed without its units.*add --upgrade")
+        self.install("--upgrade")
 
     def test_a_second_run_removes_the_token_of_a_node_that_joined_late(self) -> None:
         self.machine.run("--from", self.source, *JOIN, "--timeout", "0", QUORATE_TOKEN=TOKEN, FAKE_STUCK="quorate-node")
@@ -225,7 +231,7 @@ class InstallScript(unittest.TestCase):
         (self.folder / "token").write_text(f"{TOKEN}\r\n")
         output = self.install(*JOIN, "--token-file", str(self.folder / "token"), token="exported by the caller")
         self.assertEqual((self.machine.state / "quorate-node").read_text(), f"HTTPS_PROXY=http://proxy.invalid\nQUORATE_TOKEN={TOKEN}\n")
-        self.assertEqual(self.settings("node.yaml"), ['join: ["10.0.0.7:6443", "10.0.0.8:6443"]'])
+        self.assertEqual(self.settings("node.yaml"), ['join: ["10.0.0.7:6443", "10.0.0.8:6443"]', 'name: "host-a"'])
         self.assertEqual(self.settings("node.env"), ["HTTPS_PROXY=http://proxy.invalid"])
         self.assertNotIn(TOKEN, output + self.machine.log.read_text())
 
