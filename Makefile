@@ -81,10 +81,11 @@ release: START := $(shell git rev-parse HEAD 2>/dev/null)
 release: ## The files to publish, checked, in publish/ of the target directory; ARCHES='amd64 arm64' for both (on x86-64, `make pgo` first)
 	@[ -n "$(START)" ] && [ -z "$$(git status --porcelain)" ] || { echo 'make release: a release is built from a commit; commit your changes first' >&2; exit 1; }
 	if [ "$$(uname -m)" = x86_64 ] && [ ! -e $(PGO)/use.toml ]; then $(MAKE) pgo; fi
-	rm -rf $(TARGET)/publish
-	for arch in $(or $(ARCHES),$$(dpkg --print-architecture)); do $(MAKE) dist ARCH=$$arch DIST=$(TARGET)/publish || exit; done
-	@[ "$$(git rev-parse HEAD; git status --porcelain)" = $(START) ] || { rm -rf $(TARGET)/publish; echo 'make release: the clone changed during the build; run it again' >&2; exit 1; }
-	src/release/check $(TARGET)/publish
+	rm -rf $(TARGET)/publish $(TARGET)/publish.part
+	for arch in $(or $(ARCHES),$$(dpkg --print-architecture)); do $(MAKE) dist ARCH=$$arch DIST=$(TARGET)/publish.part || exit; done
+	@[ "$$(git rev-parse HEAD; git status --porcelain)" = $(START) ] || { echo 'make release: the clone changed during the build; run it again' >&2; exit 1; }
+	src/release/check $(TARGET)/publish.part
+	mv $(TARGET)/publish.part $(TARGET)/publish
 
 image: setup-dist build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory
 	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
@@ -159,7 +160,10 @@ test: $(if $(CI),root) format programs ## What must pass before a change lands: 
 
 test-all: root test $(SLOW_TIERS) ## Also the slow tiers and the peers (hours; needs Go)
 
+# They would reach the tiers, and change a size that is recorded.
+verify: OTHERS = $(filter-out TIERS AGAIN,$(foreach name,$(.VARIABLES),$(if $(findstring command,$(origin $(name))),$(name))))
 verify: root ## A release's pass of tests and benchmarks, as sized in tests/make/tiers.toml; resumes; TIERS='A B' picks some, AGAIN=1 repeats
+	$(if $(OTHERS),$(error make verify takes only TIERS and AGAIN, not $(OTHERS); the sizes are in tests/make/tiers.toml))
 	@python3 -B tests/make/verify.py tests/make/tiers.toml
 
 ##@ Parts of `make test`
