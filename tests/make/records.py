@@ -40,11 +40,14 @@ class Tier:
     optional: bool = False
     #: Oldest first.
     attempts: list[Attempt] = field(default_factory=list)
+    #: The commits of this branch. An attempt on another one gives no result, but its failures are still reported.
+    history: frozenset[str] = frozenset()
 
     @property
     def last(self) -> Attempt | None:
         """The last attempt that ran to its end."""
-        return next((attempt for attempt in reversed(self.attempts) if attempt.result != INTERRUPTED), None)
+        finished = (attempt for attempt in reversed(self.attempts) if attempt.result != INTERRUPTED)
+        return next((attempt for attempt in finished if attempt.commit in self.history), None)
 
     @property
     def result(self) -> str:

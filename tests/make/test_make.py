@@ -24,6 +24,8 @@ killed:
 \t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo 'machine: reboot FAILED'; kill -KILL $$PPID; }
 fatal:
 \t@echo $@$(RESUME) >>../ran; [ -e ../fixed ] || { echo 'machine: reboot FAILED'; kill -KILL $$(ps -o ppid= -p $$PPID); }
+terminated:
+\t@kill -TERM $$(ps -o ppid= -p $$PPID); exec sleep 60
 writes:
 \t@touch docs/e2e.md
 edits:
@@ -101,6 +103,22 @@ class Verify(unittest.TestCase):
         self.assertEqual(
             self.page_after("Failures and second attempts")[2:],
             [f"| `fatal` | {self.first} | `reboot` | Passed on a later attempt, with no change. |"],
+        )
+
+    def test_sigterm_ends_the_tier_too(self) -> None:
+        self.assertEqual(self.verify("terminated good"), (1, []))
+        self.assertEqual(self.done.stderr, "verify: terminated was interrupted\n")
+
+    def test_a_failure_stays_on_the_page_after_its_commit_is_amended(self) -> None:
+        self.assertEqual(self.verify("bad"), (1, ["bad"]))
+        (self.home / "fixed").touch()
+        self.git("commit", "--amend", "--message=fixed")
+        self.assertEqual(self.verify("bad"), (0, ["bad1"]))
+
+        fix = self.git("rev-parse", "HEAD")[:8]
+        self.assertEqual(
+            self.page_after("Failures and second attempts")[2:],
+            [f"| `bad` | {self.first} | `a::b`<br>`[sig] a \\| b` | Passed on {fix}. |"],
         )
 
     def test_named_tiers_run_until_they_pass(self) -> None:

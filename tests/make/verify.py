@@ -9,6 +9,7 @@ AGAIN=1 repeats the passed ones too. The exit status is 0 if all selected tiers 
 
 import os
 import shlex
+import signal
 import subprocess
 import sys
 import time
@@ -52,13 +53,10 @@ def last_log(tier: Tier, folder: Path) -> Path:
 
 
 def load(tiers: Sequence[Tier], version: str, folder: Path) -> None:
-    """Leaves out the attempts on other branches."""
-    history = set(git("rev-list", "HEAD").split())
+    history = frozenset(git("rev-list", "HEAD").split())
     for tier in tiers:
-        attempts = read_attempts(tier.name, version)
-        tier.attempts = [attempt for attempt in attempts if attempt.commit in history]
-        if foreign := len(attempts) - len(tier.attempts):
-            print(f"verify: {tier.name}: ignoring {foreign} attempts on commits that this branch does not have")
+        tier.history = history
+        tier.attempts = read_attempts(tier.name, version)
 
         # A run that was killed could not record the tests that had failed by then.
         if tier.attempts and tier.attempts[-1].result == INTERRUPTED and (failed := failed_tests(last_log(tier, folder))):
@@ -89,11 +87,14 @@ def run(tier: Tier, version: str, folder: Path, commit: str) -> str | None:
     print(f"verify: {tier.name}, estimated at {tier.estimate} minutes, with its output in {log}", flush=True)
     began = time.monotonic()
     with log.open("w") as output, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as make:
+        # Otherwise a resumed run would start a second copy of the tier.
+        signal.signal(signal.SIGTERM, lambda *_: make.terminate())
         try:
             status = make.wait()
         except KeyboardInterrupt:
             # The terminal has interrupted the tier too; leaving the block awaits its cleanup.
             status = -1
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     result = FAILED if status else PASSED
     stopped = None
