@@ -1,5 +1,5 @@
-//! Ends the hold on reads and watches with which a member starts. Only a peer can tell that a disk is an older copy, whose
-//! state would lead clients back.
+//! Ends the hold on reads and watches with which a member starts. Its state would lead clients back if its disk is an
+//! older copy, or lagged behind what the member had applied when it crashed. Only the peers can rule that out.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -13,9 +13,8 @@ use crate::cluster::election::Elections;
 use crate::cluster::rollback::ROLLED_BACK;
 use crate::cluster::routes::Routes;
 use crate::state::fence::Fence;
-use crate::status::MemberId;
 
-/// Silent peers hold reads for no longer: a member that is cut off serves what it has. It covers a dial, a TLS handshake
+/// Without a quorum, reads are held for no longer: a member that is cut off serves what it has. It covers a dial, a TLS handshake
 /// and a call at a round trip of 300 ms.
 const HOLD_LIMIT: Duration = Duration::from_secs(2);
 
@@ -39,14 +38,15 @@ impl Clearance {
         }
     }
 
-    /// One peer's answer does not suffice: a peer that has restarted itself has forgotten what this member acknowledged.
+    /// The peers' answers do not suffice: one that has restarted itself has forgotten what this member acknowledged, and none
+    /// knows what this member had applied ahead of its disk.
     async fn cleared(&self) {
         let peers = self.routes.others();
-        let exchanged = join_all(peers.iter().map(|(peer, addresses)| self.answered_or_down(*peer, addresses)));
+        let all_down = join_all(peers.iter().flat_map(|(_, addresses)| addresses).map(|address| self.down(address)));
         let mut confirmed = self.readiness.subscribe();
         tokio::select! {
             biased;
-            _all = exchanged => {}
+            _all = all_down => {}
             _confirmed = confirmed.wait_for(|confirmed| *confirmed) => {}
         }
         if self.elections.acknowledged.is_behind() {
@@ -55,17 +55,10 @@ impl Clearance {
         }
     }
 
-    async fn answered_or_down(&self, peer: MemberId, addresses: &[String]) {
-        let down = async {
-            let refusals = join_all(addresses.iter().map(|address| self.routes.links().is_refused(address))).await;
-            if refusals.contains(&false) {
-                pending::<()>().await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = self.elections.acknowledged.compared_with(peer) => {}
-            () = down => {}
+    /// Resolves only if nothing listens at `address`.
+    async fn down(&self, address: &str) {
+        if !self.routes.links().is_refused(address).await {
+            pending::<()>().await;
         }
     }
 }

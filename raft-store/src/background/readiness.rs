@@ -32,7 +32,7 @@ struct Last {
 
 /// See the module.
 pub(crate) struct Readiness {
-    /// The last entry that the log had at the start: no later one had been applied, and so answered with, before it.
+    /// The last entry that the log had at the start. A later one was applied before it only if the disk lagged behind the quorum's.
     had: u64,
     confirmed: tokio::sync::watch::Sender<bool>,
     last: Mutex<Last>,

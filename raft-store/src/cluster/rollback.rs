@@ -5,7 +5,7 @@
 //! answers to a handshake name that index for their receiver. A receiver that is short of it refuses them and all reads, marks its
 //! directory and exits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,8 +36,6 @@ pub(crate) struct Acknowledged {
     known: Mutex<Known>,
     /// How this member itself was found behind.
     behind: watch::Sender<Option<String>>,
-    /// The peers whose answer to a handshake has been checked.
-    compared: watch::Sender<BTreeSet<MemberId>>,
 }
 
 #[derive(Default)]
@@ -59,13 +57,7 @@ impl Known {
 
 impl Acknowledged {
     pub(crate) fn new(log: LogStore, machine: StateMachine) -> Self {
-        Self {
-            log,
-            machine,
-            known: Mutex::default(),
-            behind: watch::Sender::new(None),
-            compared: watch::Sender::default(),
-        }
+        Self { log, machine, known: Mutex::default(), behind: watch::Sender::new(None) }
     }
 
     /// Take note of this leader's replication progress.
@@ -114,17 +106,10 @@ impl Acknowledged {
 
     /// Compares the log with what a peer of this cluster knows of it.
     pub(crate) fn check_meeting(&self, meeting: &proto::Meeting) {
-        if let (Some(peer), Some(acknowledged)) = (&meeting.member, meeting.acknowledged)
-            && self.check(acknowledged).is_ok()
-        {
-            self.compared.send_if_modified(|compared| compared.insert(peer.id));
+        if let (Some(_peer), Some(acknowledged)) = (&meeting.member, meeting.acknowledged) {
+            // A refusal is recorded, and dismisses this member.
+            self.check(acknowledged).ok();
         }
-    }
-
-    /// Resolves once `peer` has answered a handshake without showing this member behind.
-    pub(crate) async fn compared_with(&self, peer: MemberId) {
-        // The sender lives as long as `self`.
-        self.compared.subscribe().wait_for(|compared| compared.contains(&peer)).await.ok();
     }
 
     /// Refuses if this member has never held the entry at `acknowledged` since its start, or was found behind before.

@@ -213,13 +213,40 @@ async fn time_of_a_local_read(store: &Store) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_silent_peers_hold_local_reads_after_a_start_and_only_briefly() {
+async fn a_member_that_crashed_ahead_of_its_disk_does_not_go_back() {
+    for (round_trip, is_leader) in [(2, false), (2, true), (40, false), (40, true)] {
+        let mut group = apart(&NAMES, round_trip * MS).await;
+        let (leader, others) = settled(&group).await;
+        let member = if is_leader { &leader } else { &others[0] };
+        group.disks[member].set_stalled(true);
+        time_of_a_write(&group.stores[member], "key").await;
+        let (before, _) = group.stores[member].get("key", Consistency::Local).await.unwrap();
+        assert!(before.is_some());
+
+        // A halt awaits the stalled write, which must reach neither the peers nor the disk that the member restarts with.
+        let lagging = group.disks[member].after_power_cut();
+        group.network.unplug(&Group::address(member));
+        group.disks[member].set_stalled(false);
+        group.kill(member).await;
+        lagging.set_stalled(false);
+        group.disks.insert(member.clone(), lagging);
+        group.network.plug(&Group::address(member));
+        group.restart(member).await;
+
+        let (after, _) = group.stores[member].get("key", Consistency::Local).await.unwrap();
+        assert_eq!(after, before, "round trip of {round_trip} ms, leader: {is_leader}");
+        group.close().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn local_reads_after_a_start_wait_for_a_quorum_only_briefly() {
     let alone = in_memory().await;
     assert_eq!(time_of_a_local_read(&alone).await, Duration::ZERO);
     alone.close().await;
 
     // How many peers are down, whether their hosts are silent, and the time of the first read in milliseconds.
-    for (down, silent, expected) in [(0, false, 0..1), (2, false, 0..10), (1, true, 0..1000), (2, true, 1900..2100)] {
+    for (down, silent, expected) in [(0, false, 0..100), (2, false, 0..10), (1, true, 0..1000), (2, true, 1900..2100)] {
         let mut group = apart(&NAMES, 2 * MS).await;
         let (_leader, others) = settled(&group).await;
         let member = &others[0];
