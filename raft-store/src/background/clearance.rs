@@ -14,8 +14,8 @@ use crate::cluster::rollback::ROLLED_BACK;
 use crate::cluster::routes::Routes;
 use crate::state::fence::Fence;
 
-/// Without a quorum, reads are held for no longer: a member that is cut off serves what it has. It covers a dial, a TLS handshake
-/// and a call at a round trip of 300 ms.
+/// Without a quorum, reads are held for no longer: a member that is cut off serves what it has. At a round trip of
+/// 300 ms it covers the peers' check for an older copy, but not always an election and catching up.
 const HOLD_LIMIT: Duration = Duration::from_secs(2);
 
 /// See the module.

@@ -2,7 +2,7 @@
 //! the others lose no more than its answers, but it does not lead. The mark outlasts restarts, until the state has been
 //! taken anew.
 //!
-//! It also holds reads after a start, until it is known that the disk is no older copy.
+//! It also holds reads after a start, while they could lead a client back.
 
 use std::sync::{Arc, OnceLock};
 
