@@ -248,7 +248,7 @@ fn a_quota_is_not_exceeded() {
 #[test]
 fn a_quota_from_the_hub_binds_once_its_status_is_known() {
     let cluster = |status: Value| {
-        let labels = ("/metadata/labels", json!({quorate_federation::propagate::MANAGED_LABEL: "true"}));
+        let labels = ("/metadata/labels", json!({MANAGED_LABEL: "true"}));
         let quota = object("q", &[labels, ("/spec/hard/pods", json!("0")), ("/status", status)]);
         log(vec![(QUOTAS, quota), (PODS, object("a", &[])), (PODS, object("b", &[]))])
     };
