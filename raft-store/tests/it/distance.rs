@@ -246,7 +246,7 @@ async fn local_reads_after_a_start_wait_for_a_quorum_only_briefly() {
     alone.close().await;
 
     // How many peers are down, whether their hosts are silent, and the time of the first read in milliseconds.
-    for (down, silent, expected) in [(0, false, 0..100), (2, false, 0..10), (1, true, 0..1000), (2, true, 1900..2100)] {
+    for (down, silent, expected) in [(0, false, 0..10), (2, false, 0..10), (1, true, 0..1000), (2, true, 1900..2100)] {
         let mut group = apart(&NAMES, 2 * MS).await;
         let (_leader, others) = settled(&group).await;
         let member = &others[0];
