@@ -91,7 +91,7 @@ fn is_settled(state: &State, resource: &str, object: &Value) -> bool {
         "batch/cronjobs" => status["lastScheduleTime"].is_string() && items(&status["active"]).is_empty(),
         QUOTAS => {
             let pods = state.all(PODS).filter(|pod| namespace(pod) == namespace(object) && !is_finished(pod));
-            text(&status["used"]["pods"]) == pods.count().to_string()
+            status["hard"] == spec["hard"] && text(&status["used"]["pods"]) == pods.count().to_string()
         }
         "core/services" => !spec["selector"].is_object() || has_its_endpoints(state, object),
         _ => true,
