@@ -32,6 +32,9 @@ use node::NodeGraph;
 
 /// How long a request waits for the views that it is judged by to be read for the first time.
 const FIRST_READING: Duration = Duration::from_secs(5);
+/// Open to all until the roles are read, as by the default roles afterwards. Reading them can take a quorum, and a member
+/// must not fail its liveness probe for the want of one.
+const PROBES: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Opinion {
@@ -204,6 +207,7 @@ impl Authorizer {
                 Some(Ok(())) => (Opinion::Allow, None),
                 refusal => (Opinion::None, refusal.and_then(Result::err)),
             },
+            Local::Rbac if is_probe(asked) && self.awaits_roles() => (Opinion::Allow, None),
             Local::Rbac => self.with_roles(|roles| match roles.allows(asked) {
                 Ok(()) if detail == Detail::Bare => (Opinion::Allow, None),
                 Ok(()) => (Opinion::Allow, roles.reason_to_allow(asked)),
@@ -244,6 +248,10 @@ impl Authorizer {
     pub fn insert_role(&self, kind: Kind, namespace: &str, name: &str, object: &serde_json::Value) {
         self.roles.0.write().set(kind, namespace, name, Some(object.to_string().as_bytes()));
     }
+}
+
+fn is_probe(asked: &Attributes<'_>) -> bool {
+    !asked.is_resource && asked.verb == "get" && PROBES.contains(&asked.path)
 }
 
 #[derive(Debug, Default)]

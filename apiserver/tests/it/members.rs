@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::Method;
-use quorate_apiserver::{Server, ServerConfig};
+use quorate_apiserver::{Identity, Server, ServerConfig};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, SimulatedNetwork, Store, Timers};
 use serde_json::json;
@@ -194,6 +194,28 @@ async fn a_member_that_has_not_caught_up_says_nothing_old() {
     group.network.heal();
     group.eventually("the member catches up", async || world.get("/readyz").await.code == 200).await;
     assert_eq!(world.get(&local).await.expect(200).field("/data/k"), "new");
+}
+
+#[tokio::test]
+async fn a_member_that_crashed_answers_probes_without_a_quorum() {
+    let mut group = Group::giving_up_after(SOON).await;
+    let name = group.leader().await;
+    for name in NAMES {
+        group.kill(name).await;
+    }
+    group.disks.insert(name, group.disks[name].after_power_cut());
+    let (alone, _scope) = group.open(name).await;
+
+    let anonymous = async |path| alone.by(Identity::anonymous(), Method::GET, path, &json!(null)).await.code;
+    for (path, expected) in
+        [("/livez", 200), ("/readyz", 500), ("/healthz", 500), ("/readyz/etcd", 403), ("/metrics", 403)]
+    {
+        assert_eq!(anonymous(path).await, expected, "{path}");
+    }
+
+    // From then on the roles decide, and this cluster has none.
+    let _others = futures::future::join_all(NAMES.iter().filter(|it| **it != name).map(|it| group.open(it))).await;
+    group.eventually("the roles are read", async || anonymous("/livez").await == 403).await;
 }
 
 #[tokio::test]

@@ -17,12 +17,13 @@ type Words = Query<Vec<(String, String)>>;
 
 const CORRUPT: &str = "CORRUPT";
 const WAITING: &str = "waiting for the other members";
-const LIVE: &[Check] = &[Check::SerializableRead];
+const LIVE: &[Check] = &[Check::Alive];
 const READY: &[Check] = &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
 /// One question to a store.
 #[derive(Clone, Copy)]
 enum Check {
+    Alive,
     DataCorruption,
     SerializableRead,
     LinearizableRead,
@@ -33,7 +34,7 @@ impl Check {
     fn name(self) -> &'static str {
         match self {
             Self::DataCorruption => "data_corruption",
-            Self::SerializableRead => "serializable_read",
+            Self::Alive | Self::SerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
         }
@@ -42,7 +43,7 @@ impl Check {
     async fn run(self, store: Option<&Store>) -> Result<(), String> {
         let Some(store) = store else {
             // There is nothing to read yet, and nothing wrong with that.
-            return if matches!(self, Self::SerializableRead) { Ok(()) } else { Err(WAITING.to_owned()) };
+            return if matches!(self, Self::Alive | Self::SerializableRead) { Ok(()) } else { Err(WAITING.to_owned()) };
         };
         match self {
             Self::DataCorruption if etcd::alarms(store).await.contains(&CORRUPT) => {
@@ -50,6 +51,7 @@ impl Check {
             }
             Self::NonLearner if is_learner(&store.status()) => Err("not supported for learner".to_owned()),
             Self::DataCorruption | Self::NonLearner => Ok(()),
+            Self::Alive => alive(store).await,
             Self::SerializableRead => read(store, Consistency::Local).await,
             // etcd has no check of writes. As a part of this one, `exclude=linearizable_read` still needs no quorum.
             Self::LinearizableRead => match (read(store, Consistency::Linearizable).await, store.problem()) {
@@ -66,6 +68,14 @@ fn is_learner(status: &StoreStatus) -> bool {
 
 async fn read(store: &Store, consistency: Consistency) -> Result<(), String> {
     store.get("", consistency).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// After a crash, a member refuses local reads until it has reached a quorum. Another restart would not change that.
+async fn alive(store: &Store) -> Result<(), String> {
+    if *store.confirmed().borrow() {
+        return read(store, Consistency::Local).await;
+    }
+    store.get_unconfirmed("".into()).await.map(drop).map_err(|error| error.to_string())
 }
 
 pub(crate) fn routes(opened: Opened) -> Router {
@@ -134,8 +144,8 @@ async fn sickness(store: Option<&Store>, is_alone: bool, is_excluded: impl Fn(&s
     if !is_alone && store.status().leader.is_none() {
         return Some(NO_LEADER.to_owned());
     }
-    let consistency = if is_alone { Consistency::Local } else { Consistency::Linearizable };
-    read(store, consistency).await.err().map(|error| format!("RANGE ERROR:{error}"))
+    let outcome = if is_alone { alive(store).await } else { read(store, Consistency::Linearizable).await };
+    outcome.err().map(|error| format!("RANGE ERROR:{error}"))
 }
 
 #[cfg(test)]
@@ -164,12 +174,12 @@ mod tests {
         (status, text.to_owned())
     }
 
-    async fn member(name: &str, network: &SimulatedNetwork) -> Store {
+    async fn member(name: &str, network: &SimulatedNetwork, disk: SimulatedDisk) -> Store {
         let members = ["a", "b"].map(|name| (name.to_owned(), format!("{name}:1")));
         let config = Config {
             initial_members: BTreeMap::from(members),
             network: Network::Simulated(network.clone()),
-            disk: Disk::Simulated(SimulatedDisk::default()),
+            disk: Disk::Simulated(disk),
             ..Config::in_memory(name)
         };
         Store::open(config, Env::real(), Scope::root("store")).await.unwrap()
@@ -190,7 +200,9 @@ mod tests {
         assert_eq!(asked(&opened, "/readyz").await.0, 503);
 
         let network = SimulatedNetwork::default();
-        let (a, b) = futures::join!(member("a", &network), member("b", &network));
+        let disk = SimulatedDisk::default();
+        let (a, b) =
+            futures::join!(member("a", &network, disk.clone()), member("b", &network, SimulatedDisk::default()));
         a.confirmed().wait_for(|confirmed| *confirmed).await.unwrap();
         sender.send_replace(Some(a.clone()));
         lives().await;
@@ -215,5 +227,12 @@ mod tests {
         assert_eq!((status, text), (503, checks));
         assert_eq!(asked(&opened, "/readyz?exclude=linearizable_read").await, told(200, "ok\n"));
         a.halt().await;
+
+        let crashed = member("a", &network, disk.after_power_cut()).await;
+        sender.send_replace(Some(crashed.clone()));
+        lives().await;
+        let (status, text) = asked(&opened, "/readyz/serializable_read").await;
+        assert!(status == 503 && text.contains("has not caught up yet"), "{status} {text}");
+        crashed.halt().await;
     }
 }
