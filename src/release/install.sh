@@ -284,7 +284,8 @@ install_tarball() {
 
   # A program that runs cannot be overwritten, but it can be replaced by a rename.
   (cd "$tree" && find . -type f ! -path ./bin/quorate) | while read -r path; do
-    { mkdir -p "$prefix/${path%/*}" && cp "$tree/$path" "$prefix/$path.new" && mv -f "$prefix/$path.new" "$prefix/$path"; } || exit
+    { mkdir -p "$prefix/${path%/*}" && cp "$tree/$path" "$prefix/$path.new" && mv -f "$prefix/$path.new" "$prefix/$path"; } ||
+      { rm -f "$prefix/$path.new"; exit 1; }
   done || fail "cannot write below $prefix; make it writable, with free space, and run this again"
   # Last, so that an interrupted installation does not count as complete.
   mv -f "$quorate.new" "$quorate"

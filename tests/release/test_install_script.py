@@ -197,6 +197,13 @@ class InstallScript(unittest.TestCase):
         publish(self.release, "1.1.0", "exit 127")
         self.refused("does not run on this machine", "--upgrade")
 
+    def test_a_full_disk_keeps_no_partial_file(self) -> None:
+        self.install()
+        publish(self.release, "1.1.0")
+        real = (self.machine.programs / "cp").rename(self.folder / "cp")
+        self.machine.add({"cp": f'case $2 in *.service.new) echo half >"$2"; exit 1 ;; esac; exec "{real}" "$@"'})
+        self.refused("cannot write below", "--upgrade")
+
     def test_an_installation_keeps_its_method(self) -> None:
         self.install()
         self.machine.add(APT)
