@@ -44,7 +44,7 @@ fn demo() -> Result<()> {
     if !left.is_empty() {
         bail!("left behind:\n{}", left.join("\n"));
     }
-    answer::say(format_args!("A cluster that stays, and in another terminal a look at it:\n  {start}\n  {look}"))?;
+    answer::say(format_args!("To start a lasting cluster, and view it from another terminal:\n  {start}\n  {look}"))?;
     let ending = match reason {
         None => "containerd".to_owned(),
         Some(reason) => format!("simulated: {reason}; step 2, logs and exec not shown"),

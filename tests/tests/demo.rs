@@ -18,7 +18,7 @@ fn the_demo_shows_each_step_and_ends_with_the_word_it_promises() {
     let done = said.lines().filter(|line| line.trim_start().starts_with("ok ")).count();
     assert!(begun == done && done > 5, "a line for each step\n{said}");
     // That they work as typed is shown by the scenarios of `quorate up`.
-    let (_, ending) = said.split_once("A cluster that stays, and in another terminal a look at it:\n").unwrap();
+    let (_, ending) = said.split_once("To start a lasting cluster, and view it from another terminal:\n").unwrap();
     let typed: Vec<&str> = ending.lines().map_while(|line| line.strip_prefix("  ")).collect();
     assert!(typed.len() == 2 && typed[0].contains("/quorate up --kubeconfig kubeconfig --"), "{said}");
 }
