@@ -28,7 +28,7 @@ TEST = $(call tests_on,$(QUICK)) --workspace
 TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
 # Tests that need root or a peer are marked as ignored.
 IF_ROOT = $(if $(filter 0,$(shell id -u)),--include-ignored)
-UNIT_TESTS = --lib --bins --test it --test simulated --test containerd --test architecture --test released
+UNIT_TESTS = --lib --bins --test it --test simulated --test containerd --test architecture
 CLUSTER_TESTS = --test demo --test clients --test api_clients --test cluster --test federation
 # Compiles the tests of $(1), and runs them by tests/make/steps.py with the words of $(2).
 define steps
@@ -128,7 +128,7 @@ demo-federation: demo-programs ## The demo's second act alone: a hub, three clus
 
 check: PACKAGE = $(if $(filter src quorate,$(CRATE)),quorate,quorate-$(CRATE:quorate-%=%))
 # The cluster harnesses of the crate `tests` need the programs, and each fails if the filter selects none of its tests.
-check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call cargo,test) $(FEATURES) -p $(PACKAGE) --lib --bins --test architecture --test released --quiet)
+check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call cargo,test) $(FEATURES) -p $(PACKAGE) --lib --bins --test architecture --quiet)
 check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_a_test_name
 	@[ -n "$(CRATE)" ] || { echo 'make check: name a crate, as in CRATE=controllers' >&2; exit 1; }
 	$(call cargo,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings

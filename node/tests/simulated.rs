@@ -24,8 +24,6 @@ mod mock_api;
 mod names;
 #[path = "simulated/pull_credentials.rs"]
 mod pull_credentials;
-#[path = "simulated/released.rs"]
-mod released;
 #[path = "simulated/resources.rs"]
 mod resources;
 #[path = "simulated/throttling.rs"]

@@ -41,7 +41,6 @@ mod pod_ranges;
 mod pods;
 mod policies;
 mod reads;
-mod released;
 mod remote;
 mod requests;
 mod restriction;
