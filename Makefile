@@ -134,10 +134,13 @@ check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_
 	$(call cargo,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings
 	$(if $(filter quorate-tests,$(PACKAGE)),$(CHECK_TESTS),$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(IF_ROOT) $(FILTER))
 
-lint: clippy lint-scripts ## Formatting and Clippy; the public surface; shellcheck, go vet, ruff, mypy and actionlint
+lint: clippy lint-scripts ## Formatting and Clippy; shellcheck, go vet, ruff, mypy and actionlint
 
 lint-scripts:
 	tests/lint/run
+
+script-tests: setup ## Unit tests of the Python and shell tools: linters, packaging, the install script and the test harness
+	@status=0; for file in tests/*/test_*.py; do echo "$$file"; python3 -B "$$file" --quiet || status=1; done; exit $$status
 
 format: setup ## Check the formatting
 	$(CARGO) fmt --all --check

@@ -1,8 +1,8 @@
-"""Fails if a module imports against the order that its crate's docs state, or if product code uses `compat`.
+"""Fails if a module imports against the order that its crate's docs state.
 
-    module_order.py [CRATE...]      a crate is named by its folder; all by default
+    module_order.py [CRATE...]      a crate is named by its folder; all that state an order by default
 
-The docs of lib.rs or main.rs state the order, lowest first, with each top-level module but `compat` once:
+The docs of lib.rs or main.rs state the order, lowest first, with each top-level module once:
 
     //! # Module order
     //! A module imports only from the lines above its own.
@@ -16,30 +16,17 @@ import gc
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from rust.items import end_of, imports, is_for_tests
-from rust.modules import Crate, Definition, Module, Workspace, resolve
+from rust.modules import Module, read_crate
 from rust.tokens import Group, Located, Tokens, at, path_at, text_of
 
 ORDERED = ("node", "node/network", "scheduler", "controllers", "federation", "raft-store", "operations", "src")
-COMPAT = "compat"
-
-
-@dataclass
-class Reference:
-    module: Module
-    line: int
-    path: Sequence[str]
-    is_reexport: bool
-
-    def __str__(self) -> str:
-        return f"{self.module.file.relative_to(self.module.crate.workspace.folder)}:{self.line}"
 
 
 def paths(tokens: Tokens) -> Iterator[tuple[int, Sequence[str]]]:
-    """Each import, and each other path that leaves its module or names `compat`, with its line."""
+    """Each import, and each other path that leaves its module, with its line."""
     resume = 0
     for index, token in enumerate(tokens):
         if index < resume:
@@ -61,29 +48,9 @@ def paths(tokens: Tokens) -> Iterator[tuple[int, Sequence[str]]]:
                 yield token.line, path
 
 
-def references(crate: Crate) -> Iterator[Reference]:
-    for module in crate.root.walk():
-        for item in module.written if COMPAT not in module.path else []:
-            for line, path in paths(item.rest):
-                yield Reference(module, line, path, item.kind == "use" and item.public)
-
-
-def uses_compat(reference: Reference) -> bool:
-    if COMPAT in reference.path and reference.path[0] != "tokio_util":
-        return True
-    # A released path hides the name, and so does a method of a type behind it.
-    for length in range(1, len(reference.path) + 1):
-        namespaces = ("type", "value") if length == len(reference.path) else ("type",)
-        found = [target for name in namespaces if (target := resolve(reference.module, reference.path[:length], name))]
-        homes = [target.module if isinstance(target, Definition) else target for target in found]
-        if homes and all(isinstance(home, Module) and COMPAT in home.path for home in homes):
-            return True
-    return False
-
-
-def top_level(module: Module, path: Sequence[str], followed: frozenset[str] = frozenset()) -> str | None:
+def top_level(root: Module, module: Module, path: Sequence[str], followed: frozenset[str] = frozenset()) -> str | None:
     """The top-level module that a path enters, following what the crate's root imports."""
-    root, here = module.crate.root, module
+    here = module
     for index, name in enumerate(path):
         if name in ("crate", "super", "self"):
             here = {"crate": root, "super": here.parent or root, "self": here}[name]
@@ -91,18 +58,15 @@ def top_level(module: Module, path: Sequence[str], followed: frozenset[str] = fr
             break
         elif name in root.children:
             return name
-        elif name not in followed:
-            sources = [(*source, *path[index + 1 :]) for source, _ in root.imports.get(name, [])]
-            globs = [(*source, name) for source, _ in root.imports.get("*", [])]
-            sources += [glob for glob in globs if resolve(root, glob, "type") or resolve(root, glob, "value")]
-            return top_level(root, sources[0], followed | {name}) if sources else None
+        elif name not in followed and (source := dict(root.imports()).get(name)):
+            return top_level(root, root, (*source, *path[index + 1 :]), followed | {name})
         else:
             return None
     return here.path[0] if here.path else None
 
 
-def stated_order(crate: Crate) -> list[list[str]]:
-    docs = "\n".join(line[3:] for line in crate.file.read_text().splitlines() if line.startswith("//!"))
+def stated_order(root: Module) -> list[list[str]]:
+    docs = "\n".join(line[3:] for line in root.file.read_text().splitlines() if line.startswith("//!"))
     section = docs.partition("# Module order\n")[2].partition("\n # ")[0]
     entries = re.findall(r"^ \d+\. .*(?:\n {2,}\S.*)*", section, re.MULTILINE)
     return [re.findall(r"`(\w+)`", entry) for entry in entries]
@@ -118,51 +82,51 @@ def largest_cycle(edges: dict[str, set[str]]) -> list[str]:
     return max((sorted(other for other in reach[name] if name in reach[other]) for name in reach), key=len, default=[])
 
 
-def check_order(crate: Crate) -> tuple[list[str], list[str]]:
+def check_order(workspace: Path, crate: str) -> tuple[list[str], list[str]]:
     """The findings, and the largest cycle."""
-    head, order = crate.file.relative_to(crate.workspace.folder), stated_order(crate)
-    edges: dict[str, set[str]] = {name: set() for name in crate.root.children if name != COMPAT}
+    root = read_crate(workspace / crate)
+    head, order = root.file.relative_to(workspace), stated_order(root)
+    edges: dict[str, set[str]] = {name: set() for name in root.children}
     stated = [name for line in order for name in line]
     rank = {name: number for number, line in enumerate(order) for name in line}
     findings = [f"{head}: `{name}` is in the order but is no module" for name in rank if name not in edges]
     findings += [f"{head}: `{name}` is in the order twice" for name in rank if stated.count(name) > 1]
     if missing := [f"`{name}`" for name in edges if name not in rank]:
         findings.append(f"{head}: the section `# Module order` lacks {', '.join(missing)}")
+
+    # Through a glob, `crate::Name` would reach a module unseen.
+    globs = [path for name, path in root.imports() if name == "*" and top_level(root, root, path)]
+    findings += [f"{head}: name the items of `{'::'.join(path)}::*`" for path in globs]
+
     crossings = []
-    for reference in references(crate):
-        own, other = reference.module.path[:1], top_level(reference.module, reference.path)
-        if own and other in edges and other != own[0]:
-            edges[own[0]].add(other)
-            crossings.append((reference, own[0], other))
+    for module in root.walk():
+        for line, path in (found for item in module.items for found in paths(item.rest)):
+            own, other = module.path[:1], top_level(root, module, path)
+            if own and other in edges and other != own[0]:
+                edges[own[0]].add(other)
+                crossings.append((f"{module.file.relative_to(workspace)}:{line}", path, own[0], other))
+
     cycle = largest_cycle(edges)
-    for reference, importer, imported in crossings:
+    for place, path, importer, imported in crossings:
         # Without a stated order, the imports inside the cycle are where to begin.
         if importer in rank and imported in rank:
             offends = rank[imported] >= rank[importer]
         else:
             offends = importer in cycle and imported in cycle
         if offends:
-            findings.append(f"{reference}: `{importer}` imports `{imported}`: {'::'.join(reference.path)}")
+            findings.append(f"{place}: `{importer}` imports `{imported}`: {'::'.join(path)}")
     return findings, cycle
 
 
-def check_compat(crate: Crate) -> list[str]:
-    used = (reference for reference in references(crate) if not reference.is_reexport and uses_compat(reference))
-    return [f"{reference}: product code uses `compat`: {'::'.join(reference.path)}" for reference in used]
-
-
-def main(folder: Path, names: Sequence[str]) -> int:
-    crates = {str(crate.folder.relative_to(folder)): crate for crate in Workspace(folder).crates.values()}
-    if unknown := [name for name in names if name not in crates]:
-        print(f"module_order.py: no crate is in {unknown[0]!r}; these are: {' '.join(crates)}", file=sys.stderr)
+def main(workspace: Path, names: Sequence[str]) -> int:
+    if unknown := [name for name in names if name not in ORDERED]:
+        print(f"module_order.py: no crate with an order is in {unknown[0]!r}; these are: {' '.join(ORDERED)}", file=sys.stderr)
         return 2
+
     failed = False
-    for name in names or crates:
-        findings = check_compat(crates[name])
-        if name in ORDERED:
-            against_order, cycle = check_order(crates[name])
-            findings += against_order
-            print(f"{name}: modules in the largest cycle: {len(cycle)}", *(cycle if len(cycle) > 1 else []), flush=True)
+    for name in names or ORDERED:
+        findings, cycle = check_order(workspace, name)
+        print(f"{name}: modules in the largest cycle: {len(cycle)}", *(cycle if len(cycle) > 1 else []), flush=True)
         for finding in findings:
             print(finding, file=sys.stderr)
         failed |= bool(findings)

@@ -1,1 +1,1 @@
-"""Reads enough of Rust to list items and resolve paths, without compiling. It relies on the code being valid."""
+"""Reads enough of Rust to list a crate's modules and imports, without compiling. It relies on the code being valid."""

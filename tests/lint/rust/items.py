@@ -7,15 +7,11 @@ from .tokens import Group, Token, Tokens, at, is_group, is_name, path_at, split,
 
 ENDED_BY_SEMICOLON = ("use", "const", "static", "type", "let")
 QUALIFIERS = ("async", "unsafe", "const")
-#: Marks what is `pub` only for a sibling crate, and so counts as private.
-HIDDEN = "doc(hidden)"
 
 
 @dataclass(eq=False)
 class Item:
     attributes: list[str]
-    public: bool
-    qualifiers: list[str]
     #: The keyword, or `!` for the call of a macro.
     kind: str
     name: str
@@ -27,17 +23,13 @@ class Item:
         last = at(self.rest, len(self.rest) - 1)
         return last if is_group(last, "{") else []
 
-    @property
-    def header(self) -> Tokens:
-        return self.rest[:-1] if is_group(at(self.rest, len(self.rest) - 1), "{") else self.rest
-
 
 def is_for_tests(attribute: str) -> bool:
     return attribute == "cfg(test)" or attribute.startswith("cfg(all(test,")
 
 
-def prefix(tokens: Tokens, index: int = 0) -> tuple[list[str], bool, int]:
-    """The attributes and the visibility that begin an item or a field, and the index after them."""
+def prefix(tokens: Tokens, index: int) -> tuple[list[str], int]:
+    """The attributes that begin an item, and the index after them and its visibility."""
     attributes = []
     while at(tokens, index) == "#":
         inner = at(tokens, index + 1) == "!"
@@ -45,10 +37,8 @@ def prefix(tokens: Tokens, index: int = 0) -> tuple[list[str], bool, int]:
         if not inner and is_group(group := at(tokens, index - 1), "["):
             attributes.append(text_of(group))
     if at(tokens, index) != "pub":
-        return attributes, False, index
-    scope = at(tokens, index + 1)
-    restricted = is_group(scope, "(") and at(scope, 0) in ("crate", "super", "self", "in")
-    return attributes, not restricted and HIDDEN not in attributes, index + 1 + restricted
+        return attributes, index
+    return attributes, index + 1 + is_group(at(tokens, index + 1), "(")
 
 
 def end_of(tokens: Tokens, index: int, braces: bool) -> int:
@@ -62,12 +52,10 @@ def items(tokens: Tokens) -> Iterator[Item]:
     """All but those that are only compiled for tests."""
     index = 0
     while True:
-        attributes, public, index = prefix(tokens, index)
+        attributes, index = prefix(tokens, index)
         if index >= len(tokens):
             return
-        qualifiers = []
         while at(tokens, index) in QUALIFIERS and at(tokens, index + 1) in (*QUALIFIERS, "fn", "impl", "trait"):
-            qualifiers.append(str(tokens[index]))
             index += 1
         path, start = path_at(tokens, index)
         end = end_of(tokens, index, braces=path[0] not in ENDED_BY_SEMICOLON)
@@ -80,7 +68,7 @@ def items(tokens: Tokens) -> Iterator[Item]:
         else:
             kind, name, start = path[0], str(at(tokens, start)), start + 1
         if not any(map(is_for_tests, attributes)):
-            yield Item(attributes, public, qualifiers, kind, name, tokens[start : end - (at(tokens, end - 1) == ";")])
+            yield Item(attributes, kind, name, tokens[start : end - (at(tokens, end - 1) == ";")])
         index = end
 
 

@@ -11,7 +11,7 @@ TOKEN = re.compile(
 )
 CLOSING = {"(": ")", "[": "]", "{": "}"}
 # Only the words that findings are reported at carry their line, which keeps reading fast.
-LOCATED = frozenset({"use", "crate", "super", "compat"})
+LOCATED = frozenset({"use", "crate", "super"})
 
 
 class Located(str):
@@ -81,18 +81,6 @@ def split(tokens: Tokens, separator: str = ",") -> list[list[Token]]:
         else:
             parts[-1].append(token)
     return [part for part in parts if part]
-
-
-def angled(tokens: Tokens) -> tuple[Tokens, Tokens]:
-    """What a leading `<…>` encloses, and what follows it."""
-    if at(tokens, 0) != "<":
-        return [], tokens
-    depth = 0
-    for index, token in enumerate(tokens):
-        depth += (token == "<") - (token == ">")
-        if depth == 0:
-            return tokens[1:index], tokens[index + 1 :]
-    return [], tokens
 
 
 def path_at(tokens: Tokens, start: int) -> tuple[list[str], int]:
