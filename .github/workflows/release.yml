@@ -45,6 +45,11 @@ jobs:
           persist-credentials: false
       - name: Let git read a clone that the runner's user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The training of `make pgo` needs kubectl, which tests/tool compiles.
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/peers/go.mod
+          cache: false
       - run: make release ARCHES='amd64 arm64'
       - uses: actions/upload-artifact@v4
         with:

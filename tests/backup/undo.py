@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import sys
 import tempfile
 import time
@@ -332,9 +331,9 @@ def main() -> int:
         run_cases(names, cgroup)
         return 0
 
-    # The cluster tests leave both in the cache.
-    os.environ["PATH"] += "".join(f":{folder}" for folder in sorted(CACHE.glob("layers/v*/*"), reverse=True))
-    assert shutil.which("kubectl") and shutil.which("helm"), "put kubectl and helm on the PATH, or run `make cluster-tests` first"
+    for tool in ("kubectl", "helm-4"):
+        program = Path(run(ROOT / "tests/tool", tool, show_stderr=True).strip())
+        os.environ["PATH"] = f"{program.parent}:{os.environ['PATH']}"
     run(ROOT / "images/build", CACHE / "images", "busybox", "postgres", show_stderr=True)
     cgroup = f"quorate-undo-{os.getpid()}"
     with tempfile.TemporaryDirectory() as work:

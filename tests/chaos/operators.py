@@ -224,9 +224,8 @@ def without_root():
 
 def in_pods():
     build_images()
-    # The cluster tests keep their Helm here.
-    cache = Path(os.environ.get("QUORATE_CACHE") or Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "quorate")
-    os.environ["PATH"] += "".join(f":{folder}" for folder in sorted(cache.glob("layers/v*/helm"), reverse=True))
+    helm = Path(subprocess.check_output([ROOT / "tests/tool", "helm-4"], text=True).strip())
+    os.environ["PATH"] = f"{helm.parent}:{os.environ['PATH']}"
 
     with sample() as folder:
         (folder / "chart/templates").mkdir(parents=True)

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
 }
 
 fn demo() -> Result<()> {
-    let tools = Tools::prepare()?;
+    let tools = Tools::for_demo()?;
     let [start, look] = tools.to_keep_a_cluster()?;
     let lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
     interrupt::watch()?;
@@ -53,7 +53,7 @@ fn demo() -> Result<()> {
 }
 
 fn federation() -> Result<()> {
-    let tools = Tools::prepare()?;
+    let tools = Tools::for_demo()?;
     if let Err(reason) = &tools.images {
         return Ok(answer::say(format_args!("demo: federation not shown: it needs real containers ({reason})"))?);
     }

@@ -24,7 +24,7 @@ use quorate_tests::federation::Federation;
 use quorate_tests::process::run;
 use quorate_tests::runner::Runner;
 use quorate_tests::script::{Script, shell};
-use quorate_tests::tools::{LAYER, Tools, repository};
+use quorate_tests::tools::{Client, Tools, repository};
 use quorate_tests::{answer, interrupt};
 
 /// The folders beside the short forms, each selected by a flag of its name.
@@ -156,7 +156,7 @@ fn play(path: &Path, directory: &Path) -> Result<()> {
     // Nothing can be fetched from inside a lab.
     let mut programs = Vec::new();
     if script.commands().any(|command| command.contains("helm")) {
-        programs.push(LAYER.program("helm")?.parent().context("helm has no folder")?.to_owned());
+        programs.push(Client::Helm4.program()?.parent().context("helm has no folder")?.to_owned());
     }
     for line in script.directives().filter_map(|line| line.strip_prefix("programs ")) {
         let mut words = line.split_whitespace();

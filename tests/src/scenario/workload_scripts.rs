@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::Scenario;
 use crate::cluster::{Cluster, Runtime};
 use crate::script::{Script, shell};
-use crate::tools::LAYER;
+use crate::tools::Client;
 
 /// The slow ones run only with the argument `--long`.
 pub fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
@@ -41,7 +41,7 @@ fn is_long() -> bool {
 
 /// The programs that the scripts need beside kubectl. Call it before entering a lab, which has no network to fetch them by.
 pub fn programs() -> Result<Vec<PathBuf>> {
-    Ok(if is_long() { vec![LAYER.program("helm")?] } else { Vec::new() })
+    Ok(if is_long() { vec![Client::Helm4.program()?] } else { Vec::new() })
 }
 
 fn play(cluster: &mut Cluster, name: &str) -> Result<()> {
