@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 
-use crate::await_until::{await_true, await_until};
+use crate::await_until::await_until;
+use crate::backoff::await_with_backoff;
 use crate::kubectl::{Kubectl, text};
 use crate::lab::{self, Lab};
 use crate::port::free_port;
@@ -193,7 +194,7 @@ impl Cluster {
     fn await_ready(&mut self) -> Result<()> {
         let mut ways = self.members.iter().map(|member| self.kubectl_of(member)).collect::<Result<Vec<_>>>()?;
         ways.push(self.kubectl.clone());
-        let ready = await_until("readiness of every member", READY_DEADLINE, || {
+        let ready = await_with_backoff("readiness of every member", READY_DEADLINE, || {
             if let Some(dead) = self.members.iter_mut().find_map(|m| (!m.process.is_running()).then_some(&m.process)) {
                 return Ok(Some(Err(anyhow!("{} ended at once:\n{}", dead.name, dead.log_tail()))));
             }
@@ -253,12 +254,13 @@ impl Cluster {
     pub fn await_nodes_ready(&mut self) -> Result<()> {
         let wanted = self.nodes.len();
         let kubectl = self.kubectl.clone();
-        let outcome = await_true("all nodes Ready", NODE_DEADLINE, || {
+        let outcome = await_with_backoff("all nodes Ready", NODE_DEADLINE, || {
             if let Some(dead) = self.nodes.iter_mut().find_map(|n| (!n.process.is_running()).then_some(&n.process)) {
                 bail!("{} ended", dead.name);
             }
             let nodes = kubectl.items(&["nodes"])?;
-            Ok(nodes.iter().filter(|node| is_ready(node)).count() == wanted)
+            let ready = nodes.iter().filter(|node| is_ready(node)).count();
+            Ok((ready == wanted).then_some(()))
         });
         outcome.with_context(|| self.nodes.iter().map(|n| n.process.log_tail()).collect::<Vec<_>>().join("\n---\n"))
     }

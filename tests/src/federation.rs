@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::await_until::await_until;
+use crate::backoff::await_with_backoff;
 use crate::cluster::{Runtime, is_ready, path_text};
 use crate::kubectl::Kubectl;
 use crate::lab::{self, Lab, leftovers};
@@ -164,7 +164,7 @@ impl Federation {
             self.quorate(&["federation", "join", name, "--member-kubeconfig", path_text(&self.kubeconfig(name))?])?;
         }
         names.iter().try_for_each(|name| {
-            await_until(&format!("cluster {name} to be Ready"), READY_DEADLINE, || {
+            await_with_backoff(&format!("cluster {name} to be Ready"), READY_DEADLINE, || {
                 let cluster = self.kubectl(HUB).get(&["clusters.federation.quorate.io", name])?;
                 ensure!(is_ready(&cluster), "{}", cluster["status"]);
                 Ok(Some(()))
@@ -275,7 +275,7 @@ impl Federation {
     fn await_ready(&mut self, index: usize) -> Result<()> {
         let kubectl = self.kubectl(&self.machines[index].name);
         let Machine { name, role, process: Some(process), .. } = &mut self.machines[index] else { return Ok(()) };
-        let ready = await_until(&format!("{name} to be ready"), READY_DEADLINE, || {
+        let ready = await_with_backoff(&format!("{name} to be ready"), READY_DEADLINE, || {
             if !process.is_running() {
                 return Ok(Some(Err(anyhow!("{name} has exited"))));
             }

@@ -15,6 +15,7 @@
 //! Tasks: one small tokio runtime per cluster for API clients. Bounds: every wait has a deadline, named where it is.
 #![expect(clippy::disallowed_methods, reason = "a test harness lives in real time")]
 
+mod backoff;
 pub mod cluster;
 pub mod differential;
 pub mod etcd;

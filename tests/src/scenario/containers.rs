@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::workload::{PODS_DEADLINE, create, state};
 use crate::await_until::{await_true, await_until};
+use crate::backoff::await_with_backoff;
 use crate::cluster::Cluster;
 use crate::kubectl::{Kubectl, text};
 use crate::process::Process;
@@ -161,7 +162,7 @@ fn crashing() -> Value {
 }
 
 fn check_back_off(kubectl: &Kubectl) -> Result<()> {
-    let (restarts, status) = await_until("a third crash, or a later one", PODS_DEADLINE, || {
+    let (restarts, status) = await_with_backoff("a third crash, or a later one", PODS_DEADLINE, || {
         let pod = kubectl.get(&["pod", "crashing"])?;
         let status = pod.pointer("/status/containerStatuses/0").cloned().unwrap_or_default();
         let restarts = status["restartCount"].as_u64().unwrap_or_default();

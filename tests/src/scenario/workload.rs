@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use crate::await_until::await_until;
+use crate::backoff::await_with_backoff;
 use crate::cluster::{Cluster, Runtime};
 use crate::kubectl::{Kubectl, text};
 use crate::tools;
@@ -62,7 +63,7 @@ pub fn look_inside(cluster: &mut Cluster) -> Result<()> {
 
 /// The pods with a label once exactly `count` of them are Running and Ready and none is on its way out.
 pub fn await_running(kubectl: &Kubectl, selector: &str, count: usize) -> Result<Vec<Value>> {
-    await_until(&format!("{count} running pods with {selector}"), PODS_DEADLINE, || {
+    await_with_backoff(&format!("{count} running pods with {selector}"), PODS_DEADLINE, || {
         let pods = kubectl.items(&["pods", "-l", selector])?;
         let states: Vec<String> = pods.iter().map(state).collect();
         anyhow::ensure!(states.len() == count && states.iter().all(|s| s == "Running, Ready"), "{states:?}");
@@ -96,7 +97,7 @@ pub fn probe(kubectl: &Kubectl, dir: &Path, name: &str, node: &str, words: &[&st
             {"name": "probe", "image": "quorate/probe:1", "args": words}]},
     });
     create(kubectl, dir, &pod)?;
-    let phase = await_until(&format!("the end of pod {name}"), PODS_DEADLINE, || {
+    let phase = await_with_backoff(&format!("the end of pod {name}"), PODS_DEADLINE, || {
         let pod = kubectl.get(&["pod", name])?;
         let phase = text(&pod, "/status/phase").to_owned();
         Ok(["Succeeded", "Failed"].contains(&phase.as_str()).then_some(phase))

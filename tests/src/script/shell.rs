@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{Action, Script, Step, pattern};
 use crate::await_until::await_until;
+use crate::backoff::await_with_backoff;
 use crate::cluster::Cluster;
 use crate::interrupt;
 use crate::process::Process;
@@ -113,7 +114,7 @@ impl Shell<'_> {
         // Whoever writes a script need not wait two minutes for each mistake.
         let seconds = std::env::var("QUORATE_AWAIT_SECONDS").ok().map(|text| text.parse()).transpose();
         let deadline = seconds.context("QUORATE_AWAIT_SECONDS")?.map_or(STEP_DEADLINE, Duration::from_secs);
-        await_until("the wanted output", deadline, || self.run(command, prints).map(Some))
+        await_with_backoff("the wanted output", deadline, || self.run(command, prints).map(Some))
     }
 
     /// Nothing of the user's settings, proxies or locale reaches it.
