@@ -198,7 +198,7 @@ scenarios-short: root programs ## Two ready scenarios pass, one that is too stri
 
 cluster-tests-long: root programs ## The same scenarios with their long forms, and on simulated nodes
 	$(TEST) --test cluster
-	$(TEST) --test cluster -- --include-ignored --long
+	$(TEST) --test cluster --test api_clients -- --include-ignored --long
 	$(ZONE_LOSS) --long
 
 simulation-long: build ## The same, optimised, with SEEDS=N (2,000)

@@ -1,27 +1,8 @@
-//! The program of `make demo`, run as people run it.
+//! How the program of `make demo` is started and interrupted. `cluster.rs` runs its steps, and the whole program without
+//! root; `tests/install` runs both acts on real containers.
 
 use std::path::Path;
 use std::process::Command;
-
-#[test]
-fn the_demo_shows_each_step_and_ends_with_the_word_it_promises() {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate-demo")).output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
-    let last = said.lines().last().unwrap();
-    if nix::unistd::geteuid().is_root() {
-        assert_eq!(last, "demo: ok (containerd)", "root has real containers\n{said}");
-    } else {
-        assert!(last.starts_with("demo: ok (simulated: "), "{said}");
-    }
-    let begun = said.lines().filter(|line| line.starts_with('…')).count();
-    let done = said.lines().filter(|line| line.trim_start().starts_with("ok ")).count();
-    assert!(begun == done && done > 5, "a line for each step\n{said}");
-    // That they work as typed is shown by the scenarios of `quorate up`.
-    let (_, ending) = said.split_once("To start a lasting cluster, and view it from another terminal:\n").unwrap();
-    let typed: Vec<&str> = ending.lines().map_while(|line| line.strip_prefix("  ")).collect();
-    assert!(typed.len() == 2 && typed[0].contains("/quorate up --kubeconfig kubeconfig --"), "{said}");
-}
 
 #[test]
 fn make_starts_programs_that_there_are() {

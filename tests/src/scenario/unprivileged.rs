@@ -16,6 +16,7 @@ use crate::tools;
 const NOBODY: u32 = 65534;
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 const LISTEN: &str = "127.0.0.1:7443";
+const KEEP_A_CLUSTER: &str = "To start a lasting cluster, and view it from another terminal:";
 
 /// A home with copies of the programs: those of the build may lie where only root may look.
 struct Home(PathBuf);
@@ -75,6 +76,17 @@ fn demo(home: &Home) -> Result<()> {
         "the demo without root ended with {}:\n{text}{errors}",
         output.status
     );
+    ensure!(output.status.success(), "the demo without root exited with {}:\n{errors}", output.status);
+
+    let begun = text.lines().filter(|line| line.starts_with('…')).count();
+    let done = text.lines().filter(|line| line.trim_start().starts_with("ok ")).count();
+    ensure!(begun == done && done > 5, "not a line for each step:\n{text}");
+
+    // The scenarios of `quorate up` show that these commands work as typed.
+    let ending = text.lines().skip_while(|line| *line != KEEP_A_CLUSTER).skip(1);
+    let typed: Vec<&str> = ending.map_while(|line| line.strip_prefix("  ")).collect();
+    let starts_a_cluster = typed.len() == 2 && typed[0].contains("/quorate up --kubeconfig kubeconfig --");
+    ensure!(starts_a_cluster, "no commands for a lasting cluster:\n{text}");
     Ok(())
 }
 

@@ -1,8 +1,9 @@
-//! Unmodified clients of the Kubernetes API, each on one member and on three, also while members are killed. Most are
+//! Unmodified clients of the Kubernetes API, on three members, also while members are killed. Most are
 //! led by the scripts of `tests/clients/scripts`; `tests/clients/tried.tsv` sums them up.
 //!
 //! `make cluster-tests FILTER=NAME` runs the tests whose name contains NAME: with `FLAGS=--peers`
-//! those of the programs that `tests/peers/build` compiles, else those that come as packages. `QUORATE_KEEP=1` keeps the logs.
+//! those of the programs that `tests/peers/build` compiles, on one member and on three, else those that come as packages.
+//! With `FLAGS=--long`, those run on one member instead. `QUORATE_KEEP=1` keeps the logs.
 
 mod kube_rs;
 mod sub_commands;
@@ -20,7 +21,11 @@ use quorate_tests::script::{Script, shell};
 use quorate_tests::tools::{Client, Tools};
 use quorate_tests::{interrupt, peer};
 
-const SIZES: [(usize, &str); 2] = [(1, "one member"), (3, "three members")];
+/// A number of members, and its part of a test's name.
+type Size = (usize, &'static str);
+
+const ONE_MEMBER: Size = (1, "one member");
+const THREE_MEMBERS: Size = (3, "three members");
 const KUBECTL_SCRIPTS: [&str; 9] = [
     "kubectl/discovery",
     "kubectl/create",
@@ -174,6 +179,19 @@ fn with_peers() -> bool {
     std::env::args().any(|word| word == "--peers")
 }
 
+fn sizes(suite: &Suite) -> &'static [Size] {
+    let is_long = std::env::args().any(|word| word == "--long");
+    // The number of members makes no difference to the scheduler.
+    let is_scheduling = suite.tests.iter().all(|(name, _)| name.starts_with("scheduling: "));
+
+    match (with_peers(), is_long) {
+        (true, _) => &[ONE_MEMBER, THREE_MEMBERS],
+        (false, false) => &[THREE_MEMBERS],
+        (false, true) if is_scheduling => &[],
+        (false, true) => &[ONE_MEMBER],
+    }
+}
+
 fn kubectl() -> Result<PathBuf> {
     if with_peers() { Ok(peer::programs(&["kubectl"])?.join("kubectl")) } else { Client::Kubectl.program() }
 }
@@ -183,9 +201,7 @@ fn test_all(runner: &mut Runner) -> Result<()> {
     runner.test("no sub-command of kubectl is left out", |_| sub_commands::all_tried(&kubectl()?, &KUBECTL_SCRIPTS));
     interrupt::watch()?;
     for suite in &suites {
-        // Three members show all that one would, and `make test` has no time for both.
-        let is_scheduling = suite.tests.iter().all(|(name, _)| name.starts_with("scheduling: "));
-        for size in SIZES.into_iter().skip(usize::from(is_scheduling)) {
+        for &size in sizes(suite) {
             // A lab takes the thread that enters it off the network for good, and the next suite may have to fetch.
             std::thread::scope(|scope| scope.spawn(|| test_suite(runner, suite, size)).join())
                 .map_err(|_told_by_the_hook| anyhow!("a test has panicked"))??;
@@ -194,7 +210,7 @@ fn test_all(runner: &mut Runner) -> Result<()> {
     Ok(())
 }
 
-fn test_suite(runner: &mut Runner, suite: &Suite, (members, size): (usize, &str)) -> Result<()> {
+fn test_suite(runner: &mut Runner, suite: &Suite, (members, size): Size) -> Result<()> {
     let needs_root = suite.runtime == Runtime::Containerd;
     runner.set_ignore_reason(needs_root.then_some("needs root"));
     let tests = suite.tests.iter().map(|(name, body)| (format!("{size}: {name}"), body));
