@@ -16,7 +16,7 @@ NOT_RUN = "not run"
 
 #: How libtest, steps.py and the conformance harness, tests/machine, tests/fuzz and unittest name a test that has failed.
 FAILED_TEST = re.compile(
-    r"^(?:\[[^\]]*\] )?(?:test (.+) \.\.\. FAILED|FAILED +[\d.]+ s  (.+)|machine: (\S+) FAILED|(\S+): FAILED; again|FAIL: (test_\S+))",
+    r"^(?:\[[^\]]*\] )?(?:test (.+) \.\.\. FAILED|FAILED +[\d.]+ s  (?: *[\d.]+ s CPU  )?(.+)|machine: (\S+) FAILED|(\S+): FAILED; again|FAIL: (test_\S+))",
     re.MULTILINE,
 )
 

@@ -14,6 +14,18 @@ use quorate_tests::runner::Runner;
 use quorate_tests::scenario::{self, Scenario};
 use quorate_tests::tools::Tools;
 
+/// How the names of the scenarios begin that can share the machine, beside those of manifests and volumes.
+const SHARING: [&str; 8] = [
+    "a member and a witness join",
+    "network: ",
+    "probes, hooks",
+    "resize, image volumes",
+    "up with a containerd",
+    "workloads: a DaemonSet",
+    "workloads: job-",
+    "workloads: warnings",
+];
+
 fn main() -> ExitCode {
     let mut runner = Runner::new("cluster");
     if let Err(error) = run_all(&mut runner) {
@@ -36,7 +48,7 @@ fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
 /// Whether a scenario neither asserts timing nor measures load.
 fn can_share(name: &str, runtime: Runtime) -> bool {
     let patient = [scenario::manifests::scenarios(runtime), scenario::volumes::scenarios(runtime)].concat();
-    patient.iter().any(|(other, _)| *other == name) || name.starts_with("up with a containerd")
+    patient.iter().any(|(other, _)| *other == name) || SHARING.iter().any(|beginning| name.starts_with(beginning))
 }
 
 fn run_all(runner: &mut Runner) -> Result<()> {
