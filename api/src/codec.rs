@@ -11,7 +11,6 @@ mod extent;
 pub mod json;
 mod normal;
 pub mod protobuf;
-#[doc(hidden)]
 pub mod scan;
 mod syntax;
 mod unicode;

@@ -46,14 +46,6 @@ impl IntOrString {
         }
     }
 
-    /// The number itself, or the text read as one (0 when it is none): how upstream reads a port given either way.
-    pub fn int_value(&self) -> i32 {
-        match self {
-            Self::Int(number) => *number,
-            Self::String(text) => text.parse().unwrap_or(0),
-        }
-    }
-
     /// The number itself, or `N%` of `total`, rounded up or down.
     pub fn scaled(&self, total: i32, round_up: bool) -> Result<i32, IntOrStringError> {
         let text = match self {
@@ -108,6 +100,6 @@ mod tests {
         assert!(IntOrString::from_value(&json!(1.5)).is_err());
         assert!(IntOrString::from_value(&json!(3_000_000_000_i64)).is_err());
         assert_eq!(serde_json::to_string(&IntOrString::Int(80)).unwrap(), "80");
-        assert_eq!(serde_json::from_str::<IntOrString>("\"80\"").unwrap().int_value(), 80);
+        assert_eq!(serde_json::from_str::<IntOrString>("\"80\"").unwrap(), IntOrString::String("80".into()));
     }
 }

@@ -10,7 +10,6 @@ use crate::codec::{DecodeError, FieldValidation, yaml};
 
 /// One of the three lists of named entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Section {
     Cluster,
     Context,

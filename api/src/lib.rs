@@ -41,13 +41,11 @@ pub mod codec;
 pub mod config_file;
 pub mod continuation;
 pub mod duration;
-#[doc(hidden)]
 pub mod fencing;
 pub mod field;
 pub mod int_or_string;
 pub mod kubeconfig;
 pub mod level;
-#[doc(hidden)]
 pub mod lookup;
 pub mod name;
 pub mod object;

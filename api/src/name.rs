@@ -78,10 +78,6 @@ impl GroupVersion {
     pub fn with_kind(&self, kind: impl Into<String>) -> Gvk {
         Gvk { group: self.group.clone(), version: self.version.clone(), kind: kind.into() }
     }
-
-    pub fn with_resource(&self, resource: impl Into<String>) -> Gvr {
-        Gvr { group: self.group.clone(), version: self.version.clone(), resource: resource.into() }
-    }
 }
 
 impl fmt::Display for GroupVersion {

@@ -5,17 +5,13 @@
 //! write) of a wrong type reads as absent.
 
 mod check;
-mod list;
 mod managers;
 mod metadata;
 mod pointer;
 #[cfg(test)]
 mod tests;
 
-pub use list::{ListMeta, list_of};
-#[doc(hidden)]
-pub use managers::EncodedManagers;
-pub use managers::{MANAGED_FIELDS, managers_of};
+pub use managers::{EncodedManagers, MANAGED_FIELDS, managers_of};
 pub use metadata::{ManagedFields, Operation, OwnerReference, StringMap};
 
 use serde::{Deserialize, Serialize};
@@ -92,7 +88,6 @@ impl Object {
     }
 
     /// The same, but for the top-level fields that equal those of `stored`, which has that form.
-    #[doc(hidden)]
     pub fn canonicalize_changed(
         &mut self,
         schema: &'static Type,

@@ -34,7 +34,6 @@ pub use apply::{Applied, ApplyError, apply, nothing};
 pub use check::Fault;
 pub use conflict::{Conflict, Conflicts};
 pub use element::{PathElement, Steps};
-#[doc(hidden)]
 pub use encoded::update_encoded;
 pub use extract::extract;
 pub use filter::Filter;

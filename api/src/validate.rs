@@ -25,7 +25,7 @@ pub use options::{
 };
 pub use selector::label_selector;
 pub use texts::{
-    c_identifier, config_map_key, env_var_name, group_id, http_header_name, in_range, percent, port_name, port_number,
+    c_identifier, config_map_key, group_id, http_header_name, in_range, percent, port_name, port_number,
     relaxed_env_var_name, user_id,
 };
 

@@ -30,10 +30,8 @@ pub mod backoff;
 pub mod blocking;
 pub mod bugs;
 pub mod clock;
-#[doc(hidden)]
 pub mod durable;
 pub mod grace;
-#[doc(hidden)]
 pub mod home;
 pub mod pause;
 pub mod random;

@@ -56,7 +56,6 @@ pub fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 
 /// The objects of a collection, each with its `apiVersion` and `kind`, and the revision at which they were read.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct List {
     pub items: Vec<Value>,
     pub resource_version: String,

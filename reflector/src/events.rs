@@ -51,7 +51,6 @@ const NOTE_MAX_BYTES: usize = 1024;
 
 /// The `type` of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-#[non_exhaustive]
 pub enum Severity {
     Normal,
     Warning,
@@ -59,7 +58,6 @@ pub enum Severity {
 
 /// How an event is named after its object.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Naming {
     /// `NAME.NANOSECONDS`, in hexadecimal, or as `Random` if that would be invalid. The default.
     Timestamp,

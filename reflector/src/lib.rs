@@ -74,7 +74,6 @@ pub fn watcher_with<K: Resource, T: Send + 'static>(
 ///
 /// Requests have the client's deadline, and lists and events have a size limit. The caller does all the waiting: for
 /// Retry-After, and after the end of a watch, which is a `ReadEvents` error of the kind `UnexpectedEof`.
-#[doc(hidden)]
 pub fn remote_watcher(
     client: &client::Client,
     path: String,

@@ -1,7 +1,5 @@
 //! Everything that Quorate's programs write to standard output and standard error.
 //!
-//! Internal: `quorate` and `quorate-chaos` use this crate. It is not offered to other programs, and may change in any release.
-//!
 //! Knows text and file descriptors, and nothing of Kubernetes or of log formats. Start at [`escape`].
 //!
 //! Flow: a command prints through [`answer`], which waits for the reader. A server logs through [`log_queue`], which does not.

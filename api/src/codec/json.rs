@@ -48,7 +48,6 @@ pub fn check(value: Value, schema: Option<&'static Type>, validation: FieldValid
 }
 
 /// As [`check`], but top-level fields that equal those of `stored` stay as they are: they were checked when they were written.
-#[doc(hidden)]
 pub fn check_changed(
     mut value: Value,
     stored: &Map<String, Value>,

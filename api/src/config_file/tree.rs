@@ -7,7 +7,6 @@ pub(super) const MAX_DEPTH: usize = 24;
 pub(super) const MAX_NODES: usize = 50_000;
 
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Node {
     /// For an alias, the line of its anchor; for a missing value, that of its key.
     pub line: usize,
@@ -17,7 +16,6 @@ pub struct Node {
 }
 
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Content {
     /// Nothing, `~` or `null`.
     Null,
@@ -28,7 +26,6 @@ pub enum Content {
 }
 
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Entry {
     pub key: String,
     /// Where the key is written.
@@ -40,14 +37,12 @@ pub struct Entry {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {cause}")]
-#[non_exhaustive]
 pub struct Error {
     pub line: usize,
     pub cause: Cause,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Cause {
     #[error("{0}")]
     Syntax(String),

@@ -20,8 +20,6 @@ pub enum FieldErrorKind {
     Forbidden,
     TooLong,
     TooMany,
-    TooFew,
-    TooShort,
     TypeInvalid,
     Internal,
 }
@@ -51,8 +49,6 @@ impl FieldErrorKind {
             Self::Forbidden => "FieldValueForbidden",
             Self::TooLong => "FieldValueTooLong",
             Self::TooMany => "FieldValueTooMany",
-            Self::TooFew => "FieldValueTooFew",
-            Self::TooShort => "FieldValueTooShort",
             Self::TypeInvalid => "FieldValueTypeInvalid",
             Self::Internal => "InternalError",
         }
@@ -70,8 +66,6 @@ impl fmt::Display for FieldErrorKind {
             Self::Forbidden => "Forbidden",
             Self::TooLong => "Too long",
             Self::TooMany => "Too many",
-            Self::TooFew => "Too few",
-            Self::TooShort => "Too short",
             Self::Internal => "Internal error",
         })
     }
@@ -130,19 +124,9 @@ impl FieldError {
         Self::new(FieldErrorKind::TooLong, path, None, format!("may not be more than {max_characters} {unit}"))
     }
 
-    pub fn too_short(path: &FieldPath, min_characters: usize) -> Self {
-        let unit = if min_characters == 1 { "character" } else { "characters" };
-        Self::new(FieldErrorKind::TooShort, path, None, format!("must be at least {min_characters} {unit}"))
-    }
-
     pub fn too_many(path: &FieldPath, actual: usize, max: usize) -> Self {
         let unit = if max == 1 { "item" } else { "items" };
         Self::new(FieldErrorKind::TooMany, path, Some(actual.into()), format!("must have at most {max} {unit}"))
-    }
-
-    pub fn too_few(path: &FieldPath, actual: usize, min: usize) -> Self {
-        let unit = if min == 1 { "item" } else { "items" };
-        Self::new(FieldErrorKind::TooFew, path, Some(actual.into()), format!("must have at least {min} {unit}"))
     }
 
     pub fn internal(path: &FieldPath, detail: impl Into<String>) -> Self {
@@ -224,8 +208,6 @@ mod tests {
             (FieldError::too_long(&path, 63), "Too long: may not be more than 63 bytes"),
             (FieldError::too_long_characters(&path, 1), "Too long: may not be more than 1 character"),
             (FieldError::too_many(&path, 3, 1), "Too many: 3: must have at most 1 item"),
-            (FieldError::too_few(&path, 0, 2), "Too few: 0: must have at least 2 items"),
-            (FieldError::too_short(&path, 1), "Too short: must be at least 1 character"),
             (FieldError::type_invalid(&path, true, "t"), "Invalid value: true: t"),
             (FieldError::internal(&path, "t"), "Internal error: t"),
         ];

@@ -19,7 +19,6 @@ pub fn managers_of(object: &Object) -> Option<&Value> {
 }
 
 /// The canonical JSON of `metadata.managedFields`. It comes from the store or from `ownership`, never from a client.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct EncodedManagers(Arc<Encoded>);
 
@@ -57,20 +56,17 @@ impl Object {
     }
 
     /// The managers, if they are beside the tree.
-    #[doc(hidden)]
     pub fn encoded_managers(&self) -> Option<&EncodedManagers> {
         self.managers.as_ref().filter(|_| self.managers_in_tree().is_none())
     }
 
     /// Replaces the managers in either form, and returns those that the tree had.
-    #[doc(hidden)]
     pub fn replace_managers(&mut self, managers: Option<EncodedManagers>) -> Option<Value> {
         self.managers = managers;
         self.map.get_mut("metadata")?.as_object_mut()?.remove(MANAGED_FIELDS)
     }
 
     /// Moves the managers into the tree.
-    #[doc(hidden)]
     pub fn decode_managers(&mut self) {
         if let Some(managers) = self.managers.take().filter(|_| self.managers_in_tree().is_none()) {
             self.put_managers(managers.decode());
@@ -101,7 +97,7 @@ mod tests {
         assert_eq!(serde_json::to_value(&object).unwrap(), whole);
         assert_eq!(Value::Object(object.clone().into_map()), whole);
 
-        object.set_managed_fields(&[]);
+        object.replace_managers(None);
         assert_eq!(object.into_value(), json!({"metadata": {"name": "n"}}));
     }
 }

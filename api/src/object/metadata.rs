@@ -211,10 +211,6 @@ impl Object {
         self.set_metadata("name", non_empty(name));
     }
 
-    pub fn set_generate_name(&mut self, prefix: Option<&str>) {
-        self.set_metadata("generateName", prefix.and_then(non_empty));
-    }
-
     pub fn set_namespace(&mut self, namespace: Option<&str>) {
         self.set_metadata("namespace", namespace.and_then(non_empty));
     }
@@ -246,14 +242,6 @@ impl Object {
 
     pub fn set_label(&mut self, key: &str, value: &str) {
         object_at(self.metadata_mut(), "labels").insert(key.to_owned(), Value::from(value));
-    }
-
-    pub fn remove_label(&mut self, key: &str) -> Option<String> {
-        self.remove_entry("labels", key)
-    }
-
-    pub fn set_labels<K: Into<String>, V: Into<String>>(&mut self, labels: impl IntoIterator<Item = (K, V)>) {
-        self.set_metadata("labels", text_map(labels));
     }
 
     pub fn set_annotation(&mut self, key: &str, value: &str) {
@@ -290,15 +278,6 @@ impl Object {
             self.set_finalizers(kept);
         }
         removed
-    }
-
-    pub fn set_owner_references(&mut self, owners: &[OwnerReference]) {
-        self.set_metadata("ownerReferences", to_list(owners));
-    }
-
-    pub fn set_managed_fields(&mut self, entries: &[ManagedFields]) {
-        self.managers = None;
-        self.set_metadata("managedFields", to_list(entries));
     }
 
     /// Sets a metadata field, or takes it away.
@@ -345,9 +324,4 @@ fn text_map<K: Into<String>, V: Into<String>>(entries: impl IntoIterator<Item = 
     let map: Map<String, Value> =
         entries.into_iter().map(|(key, value)| (key.into(), Value::String(value.into()))).collect();
     (!map.is_empty()).then_some(Value::Object(map))
-}
-
-fn to_list<T: Serialize>(entries: &[T]) -> Option<Value> {
-    let items: Vec<Value> = entries.iter().filter_map(|entry| serde_json::to_value(entry).ok()).collect();
-    (!items.is_empty()).then_some(Value::Array(items))
 }

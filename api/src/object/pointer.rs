@@ -37,18 +37,6 @@ impl Object {
         self.typed(pointer, "integer", Value::as_i64)
     }
 
-    pub fn get_bool(&self, pointer: &str) -> Result<Option<bool>, ObjectError> {
-        self.typed(pointer, "bool", Value::as_bool)
-    }
-
-    pub fn get_array(&self, pointer: &str) -> Result<Option<&Vec<Value>>, ObjectError> {
-        self.typed(pointer, "list", Value::as_array)
-    }
-
-    pub fn get_map(&self, pointer: &str) -> Result<Option<&Map<String, Value>>, ObjectError> {
-        self.typed(pointer, "object", Value::as_object)
-    }
-
     /// The place read as a Rust type of the caller's.
     pub fn get_as<T: serde::de::DeserializeOwned>(&self, pointer: &str) -> Result<Option<T>, ObjectError> {
         self.get(pointer)

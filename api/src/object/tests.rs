@@ -1,7 +1,6 @@
 use serde_json::json;
 
 use super::*;
-use crate::name::GroupVersion;
 use crate::time::Time;
 
 fn pod() -> Object {
@@ -59,11 +58,6 @@ fn metadata_is_written_and_taken_away() {
     object.set_annotation("c", "d");
     object.add_finalizer("x.io/a");
     object.add_finalizer("x.io/a");
-    object.set_owner_references(&[OwnerReference {
-        kind: "A".into(),
-        controller: Some(true),
-        ..OwnerReference::default()
-    }]);
     object.set_resource_version(Some("9"));
     let want = json!({
         "apiVersion": "apps/v1",
@@ -72,7 +66,6 @@ fn metadata_is_written_and_taken_away() {
             "name": "web", "namespace": "ns", "uid": "u", "generation": 1, "resourceVersion": "9",
             "creationTimestamp": "2026-11-30T17:45:00Z",
             "labels": {"a": "b"}, "annotations": {"c": "d"}, "finalizers": ["x.io/a"],
-            "ownerReferences": [{"apiVersion": "", "kind": "A", "name": "", "uid": "", "controller": true}],
         },
     });
     assert_eq!(object.to_value(), want);
@@ -81,12 +74,10 @@ fn metadata_is_written_and_taken_away() {
     object.set_generation(0);
     object.set_creation_timestamp(None);
     object.set_resource_version(None);
-    assert_eq!(object.remove_label("a").as_deref(), Some("b"));
-    assert_eq!(object.remove_label("a"), None);
     assert_eq!(object.remove_annotation("c").as_deref(), Some("d"));
+    assert_eq!(object.remove_annotation("c"), None);
     assert!(object.remove_finalizer("x.io/a") && !object.remove_finalizer("x.io/a"));
-    object.set_owner_references(&[]);
-    assert_eq!(object.to_value()["metadata"], json!({"name": "web", "namespace": "ns"}));
+    assert_eq!(object.to_value()["metadata"], json!({"name": "web", "namespace": "ns", "labels": {"a": "b"}}));
 }
 
 #[test]
@@ -103,8 +94,8 @@ fn places_are_read_and_written_by_pointer() {
     pod.set("/spec/containers/0/image", "nginx").unwrap();
     pod.set("/spec/containers/-", json!({"name": "d"})).unwrap();
     pod.set("/data", 1).unwrap();
-    assert_eq!(pod.get_bool("/spec/affinity/nodeAffinity/x~1y").unwrap(), Some(true));
-    assert_eq!(pod.get_array("/spec/containers").unwrap().unwrap().len(), 2);
+    assert_eq!(pod.get("/spec/affinity/nodeAffinity/x~1y"), Some(&json!(true)));
+    assert_eq!(pod.get("/spec/containers").unwrap().as_array().unwrap().len(), 2);
     assert_eq!(pod.get_i64("/data").unwrap(), Some(1));
     assert_eq!(pod.get_as::<Vec<String>>("/metadata/finalizers").unwrap().unwrap().len(), 2);
     assert!(pod.get_as::<u8>("/metadata/finalizers").is_err());
@@ -146,17 +137,4 @@ fn shared_fields_of_a_wrong_type_are_named() {
     let nulls = json!({"kind": null, "metadata": {"name": null, "labels": null, "creationTimestamp": null}});
     assert!(Object::from_value(nulls).is_ok());
     assert!(serde_json::from_str::<Object>("{\"kind\":1}").is_err());
-}
-
-#[test]
-fn a_list_has_its_envelope() {
-    let meta = ListMeta { resource_version: "9".into(), continuation: "abc".into(), remaining_item_count: Some(3) };
-    assert_eq!(
-        list_of(&GroupVersion::new("", "v1"), "PodList", &meta, vec![json!({})]).to_string(),
-        r#"{"apiVersion":"v1","items":[{}],"kind":"PodList","metadata":{"continue":"abc","remainingItemCount":3,"resourceVersion":"9"}}"#
-    );
-    assert_eq!(
-        serde_json::to_string(&ListMeta { resource_version: "9".into(), ..ListMeta::default() }).unwrap(),
-        r#"{"resourceVersion":"9"}"#
-    );
 }

@@ -57,7 +57,6 @@ pub fn update_encoded(
 
 impl Managed {
     /// The JSON of [`Managed::write`].
-    #[doc(hidden)]
     pub fn encode(&self) -> Option<EncodedManagers> {
         encode(self, &[])
     }

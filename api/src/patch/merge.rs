@@ -8,7 +8,6 @@ pub fn apply(current: &Value, patch: &Value) -> Value {
 }
 
 /// As [`apply`], without a copy of `current`.
-#[doc(hidden)]
 pub fn merged(current: Value, patch: &Value) -> Value {
     let Value::Object(changes) = patch else { return patch.clone() };
     let mut fields = match current {

@@ -28,7 +28,6 @@ pub fn apply(current: &Value, patch: &Value, schema: &'static Type) -> Result<Va
 }
 
 /// As [`apply`], without a copy of `current`.
-#[doc(hidden)]
 pub fn merged(current: Value, patch: &Value, schema: &'static Type) -> Result<Value, PatchError> {
     let (Value::Object(mut merged), Value::Object(patch)) = (current, patch) else {
         return Err(PatchError::Malformed("a strategic merge patch must be an object".into()));

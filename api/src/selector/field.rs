@@ -71,11 +71,6 @@ impl FieldSelector {
     pub fn exact_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|term| term.field == field && !term.negated).map(|term| term.value.as_str())
     }
-
-    /// Lets a kind rename or refuse fields.
-    pub fn map_fields<E>(self, mut rename: impl FnMut(FieldTerm) -> Result<FieldTerm, E>) -> Result<Self, E> {
-        Ok(Self { terms: self.terms.into_iter().map(&mut rename).collect::<Result<_, _>>()? })
-    }
 }
 
 impl fmt::Display for FieldSelector {

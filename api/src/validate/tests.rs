@@ -102,8 +102,6 @@ fn other_texts() {
     check(config_map_key(".."), &["must not be '..'"]);
     check(config_map_key("..x"), &["must not start with '..'"]);
     assert!(config_map_key("a/b")[0].starts_with("a valid config key must consist of"));
-    check(env_var_name("MY_ENV.name-1"), &[]);
-    assert_eq!(env_var_name("1A").len(), 1);
     check(relaxed_env_var_name("1 A"), &[]);
     check(relaxed_env_var_name(""), &["environment variable name must be non-empty"]);
     assert_eq!(relaxed_env_var_name("a=b").len(), 1);

@@ -8,9 +8,6 @@ const C_IDENTIFIER_RULE: &str = "a valid C identifier must start with alphabetic
     of alphanumeric characters or '_'";
 const CONFIG_MAP_KEY: &str = "[-._a-zA-Z0-9]+";
 const CONFIG_MAP_KEY_RULE: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
-const ENV_VAR_NAME: &str = "[-._a-zA-Z][-._a-zA-Z0-9]*";
-const ENV_VAR_NAME_RULE: &str = "a valid environment variable name must consist of alphabetic characters, digits, '_', \
-    '-', or '.', and must not start with a digit";
 const RELAXED_ENV_VAR_NAME_RULE: &str =
     "a valid environment variable name must consist only of printable ASCII characters other than '='";
 const HTTP_HEADER_NAME: &str = "[-A-Za-z0-9]+";
@@ -34,16 +31,6 @@ pub fn config_map_key(value: &str) -> Vec<String> {
     if value.is_empty() || !all(value, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')) {
         messages.push(regex_message(CONFIG_MAP_KEY_RULE, CONFIG_MAP_KEY, &["key.name", "KEY_NAME", "key-name"]));
     }
-    messages.extend(parent_directory(value));
-    messages
-}
-
-pub fn env_var_name(value: &str) -> Vec<String> {
-    let good = !value.is_empty()
-        && !value.starts_with(|c: char| c.is_ascii_digit())
-        && all(value, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'));
-    let mut messages =
-        unless(good, || regex_message(ENV_VAR_NAME_RULE, ENV_VAR_NAME, &["my.env-name", "MY_ENV.NAME", "MyEnvName1"]));
     messages.extend(parent_directory(value));
     messages
 }

@@ -35,7 +35,7 @@ pub(crate) fn parse(text: &str) -> Checked<Node> {
             }
             Cause::TooLarge => format!("{}; split the scenario", error.cause),
             Cause::NotAKey => "expected a key, as in `for: 5s`".to_owned(),
-            other => other.to_string(),
+            Cause::NotAValue => error.cause.to_string(),
         };
         refuse(error.line, message)
     })?;
@@ -59,7 +59,7 @@ pub(crate) fn flow(node: &Node) -> String {
             };
             format!("{{{}}}", entries.iter().map(pair).collect::<Vec<_>>().join(", "))
         }
-        _ => "null".to_owned(),
+        Content::Null => "null".to_owned(),
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn json(node: &Node) -> Value {
         Content::Scalar(text) => text.as_str().into(),
         Content::List(items) => items.iter().map(json).collect(),
         Content::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), json(&entry.value))).collect(),
-        _ => Value::Null,
+        Content::Null => Value::Null,
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) trait Typed {
             Content::List(items) => Ok(items),
             Content::Null => Ok(&[]),
             Content::Scalar(_) => Ok(std::slice::from_ref(self.node())),
-            _ => self.refuse("expected a list; begin each item with `- `"),
+            Content::Map(_) => self.refuse("expected a list; begin each item with `- `"),
         }
     }
 

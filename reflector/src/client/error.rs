@@ -23,7 +23,6 @@ const UNPARSED: &str = "Failed to parse error data";
 
 /// A failed request. It displays as the server's message.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Error {
     /// The server's answer. `code` is the HTTP status, and `details.retry_after_seconds` includes the header.
     Status(Box<Status>),

@@ -11,7 +11,7 @@ pub fn escape(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// A kind and the collection that serves it. Its fields are released, as `quorate_federation::rest::Resource`.
+/// A kind and the collection that serves it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource {
     /// "v1" or "apps/v1".
