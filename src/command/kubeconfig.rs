@@ -34,7 +34,7 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         members => crate::client::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf),
     };
     if let Some(name) = &flags.name {
-        text = names::with_name(&text, name)?;
+        text = names::rename(&text, &[names::cluster_entry(Some(name))])?;
     }
     match &flags.out {
         Some(path) => save(&text, "--out", path, &env),

@@ -6,7 +6,6 @@ use anyhow::bail;
 use quorate_apiserver_encryption::Keyring;
 use quorate_env::Env;
 use quorate_operations::kubeconfig;
-use quorate_operations::kubeconfig::names::Naming;
 use quorate_operations::upgrade::{self, Role};
 
 use crate::command;
@@ -40,8 +39,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         upgrade::member::serve(&control_plane.server, machine, None);
         let server =
             format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
-        let kubeconfig =
-            kubeconfig::admin::write(&control_plane.pki, server, Naming::Plain, flags.kubeconfig.as_deref(), &env)?;
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, None, flags.kubeconfig.as_deref(), &env)?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             never = kubeconfig => match never {},

@@ -11,7 +11,6 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
 use quorate_operations::kubeconfig;
-use quorate_operations::kubeconfig::names::Naming;
 use quorate_operations::upgrade::{self, OwnNode, Role, trial};
 
 use crate::command;
@@ -44,8 +43,8 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
             .then(|| OwnNode { name: place.name.clone(), keeps_pods: node_agent::keeps_pods(&flags.node) });
         upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
-        let naming = Naming::of(&place.kubeconfig, flags.name.as_deref());
-        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, naming, Some(&place.kubeconfig), &env)?;
+        let context = flags.name.as_deref();
+        let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, context, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,

@@ -9,24 +9,24 @@ use quorate_apiserver::pki::Pki;
 use quorate_apiserver::pki::renew::Fresh;
 use quorate_env::Env;
 
-use crate::kubeconfig::names::Naming;
-use crate::kubeconfig::{self, USER};
+use crate::kubeconfig::{self, USER, names};
 
 /// The wall clock may be set, so it is looked at this often.
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 
-/// Writes the file, if one is named, and gives what keeps it valid.
+/// Writes the file, if one is named, and gives what keeps it valid. A new file gets the context `name`.
 pub fn write<'a>(
     pki: &'a Pki,
     server: String,
-    naming: Naming,
+    name: Option<&str>,
     path: Option<&'a Path>,
     env: &'a Env,
-) -> anyhow::Result<impl Future<Output = Infallible> + 'a> {
+) -> anyhow::Result<impl Future<Output = Infallible> + use<'a>> {
+    let entries = path.map(|path| names::cluster_entries(path, name)).unwrap_or_default();
     let write = move || {
         let fresh = Fresh::issued(env.clock.wall());
         if let Some(path) = path {
-            let text = naming.apply(kubeconfig::render(pki, &server, USER, &pki.admin()?))?;
+            let text = names::rename(&kubeconfig::render(pki, &server, USER, &pki.admin()?), &entries)?;
             kubeconfig::save(&text, "--kubeconfig", path, env)?;
         }
         anyhow::Ok(fresh)
@@ -50,7 +50,7 @@ mod tests {
     async fn it_is_written_again_after_two_thirds_of_a_year_and_when_the_clock_goes_back() {
         let (env, home) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7), tempfile::tempdir().unwrap());
         let (pki, path) = (Pki::create(&home.path().join("pki"), &env).unwrap(), home.path().join("kubeconfig"));
-        let mut keeping = Box::pin(write(&pki, "https://m1".to_owned(), Naming::Plain, Some(&path), &env).unwrap());
+        let mut keeping = Box::pin(write(&pki, "https://m1".to_owned(), None, Some(&path), &env).unwrap());
         for (days, is_new) in [(243, false), (244, true), (245, false), (240, true)] {
             let before = std::fs::read(&path).unwrap();
             env.clock.set_offset(days * 24 * 3_600_000);

@@ -1,21 +1,22 @@
 //! Names by which the kubeconfigs of several clusters can be merged.
 //!
 //! kubectl keeps only the first cluster, user and context of each name, so all three carry the cluster's name. The
-//! context `USER@quorate` of earlier releases stays, and stays the current one.
+//! cluster `eu` has the entries `quorate/eu` and `USER/eu`, and the context `eu`. Without a name it has `quorate` and
+//! `USER`. The current context is `USER@quorate` in either case.
 
 use std::path::Path;
 
 use quorate_api::kubeconfig::{Kubeconfig, Section};
 use serde_json::json;
 
-use super::{CLUSTER, USER};
+use super::CLUSTER;
 
 /// Whether Quorate gives a cluster entry this name.
 pub fn is_ours(entry: &str) -> bool {
     entry.split('/').next() == Some(CLUSTER)
 }
 
-/// Whether `entry` is the second name that [`Naming::Aliased`] has given the file's cluster.
+/// Whether `entry` is a second name of the file's cluster `quorate`, as in the files that release 0.3.0 wrote.
 pub fn is_alias(file: &Kubeconfig, entry: &str) -> bool {
     let authority = |name| file.get(Section::Cluster, name).map(|fields| &fields["certificate-authority-data"]);
 
@@ -27,74 +28,42 @@ fn name_of(entry: &str) -> Option<&str> {
     entry.strip_prefix(CLUSTER)?.strip_prefix('/')
 }
 
-/// How a member names the entries of the kubeconfig that it writes.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Naming {
-    /// Only the names of earlier releases.
-    Plain,
-    /// Those, which scripts rely on, and a second name for each entry.
-    Aliased(String),
-    /// As by [`with_name`].
-    Renamed(String),
+/// The name of a cluster's entry.
+pub fn cluster_entry(name: Option<&str>) -> String {
+    name.map_or_else(|| CLUSTER.to_owned(), |name| format!("{CLUSTER}/{name}"))
 }
 
-impl Naming {
-    /// An existing file keeps its form. Earlier releases refuse to replace one with a second cluster, so an upgrade that
-    /// added it could not be rolled back.
-    pub fn of(path: &Path, name: Option<&str>) -> Self {
-        let file = Kubeconfig::parse(&std::fs::read(path).unwrap_or_default()).unwrap_or_default();
-        let held = file.entries(Section::Cluster).find_map(|(entry, _)| name_of(entry));
-        let has_plain = file.get(Section::Cluster, CLUSTER).is_some();
+/// The cluster entries to write to `path`. An existing file keeps those that it has, since scripts may name them.
+pub(super) fn cluster_entries(path: &Path, name: Option<&str>) -> Vec<String> {
+    let file = Kubeconfig::parse(&std::fs::read(path).unwrap_or_default()).unwrap_or_default();
+    let entries = file.entries(Section::Cluster).map(|(entry, _)| entry);
+    let held: Vec<String> = entries.filter(|entry| is_ours(entry)).map(str::to_owned).collect();
 
-        match (held, has_plain) {
-            (Some(held), true) => Self::Aliased(name.unwrap_or(held).to_owned()),
-            (Some(held), false) => Self::Renamed(held.to_owned()),
-            (None, true) => Self::Plain,
-            (None, false) => name.map_or(Self::Plain, |name| Self::Aliased(name.to_owned())),
-        }
-    }
-
-    pub(super) fn apply(&self, text: String) -> anyhow::Result<String> {
-        match self {
-            Self::Plain => Ok(text),
-            Self::Aliased(name) => with_aliases(&text, name),
-            Self::Renamed(name) => with_name(&text, name),
-        }
-    }
+    if held.is_empty() { vec![cluster_entry(name)] } else { held }
 }
 
-/// The second entries are YAML aliases, so that `grep` and `sed` still find one address, one CA and one key.
-fn with_aliases(text: &str, name: &str) -> anyhow::Result<String> {
-    let cluster = json!(format!("{CLUSTER}/{name}"));
-    let user = json!(format!("{USER}/{name}"));
-
-    let mut file = Kubeconfig::parse(text.as_bytes())?;
-    file.add(Section::Context, name, json!({"cluster": cluster, "user": user}));
-
-    let anchored = file
-        .to_yaml()
-        .replacen("\n- cluster:\n", "\n- cluster: &cluster\n", 1)
-        .replacen("\n  user:\n", "\n  user: &user\n", 1)
-        .replacen("\ncontexts:\n", &format!("\n- cluster: *cluster\n  name: {cluster}\ncontexts:\n"), 1);
-    Ok(format!("{anchored}- name: {user}\n  user: *user\n"))
-}
-
-/// Gives a kubeconfig of one context the further context `name`.
-pub fn with_name(text: &str, name: &str) -> anyhow::Result<String> {
+/// Lists the cluster and the user of a kubeconfig under each of `cluster_entries`. The current context uses the first.
+pub fn rename(text: &str, cluster_entries: &[String]) -> anyhow::Result<String> {
     let original = Kubeconfig::parse(text.as_bytes())?;
-    let suffix = if name == CLUSTER { String::new() } else { format!("/{name}") };
-    let cluster = format!("{CLUSTER}{suffix}");
-    let user = format!("{}{suffix}", original.current(Section::Context)["user"].as_str().unwrap_or_default());
-    let context = json!({"cluster": cluster, "user": user});
+    let current = original.current_context();
+    let user = original.current(Section::Context)["user"].as_str().unwrap_or_default();
 
-    let mut named = Kubeconfig::default();
-    named.add(Section::Cluster, &cluster, original.current(Section::Cluster).clone());
-    named.add(Section::User, &user, original.current(Section::User).clone());
-    named.add(Section::Context, original.current_context(), context.clone());
-    if name != original.current_context() {
-        named.add(Section::Context, name, context);
+    let mut renamed = Kubeconfig::default();
+    for (index, cluster) in cluster_entries.iter().enumerate() {
+        let name = name_of(cluster);
+        let user = name.map_or_else(|| user.to_owned(), |name| format!("{user}/{name}"));
+        renamed.add(Section::Cluster, cluster, original.current(Section::Cluster).clone());
+        renamed.add(Section::User, &user, original.current(Section::User).clone());
+
+        let context = json!({"cluster": cluster, "user": user});
+        if index == 0 {
+            renamed.add(Section::Context, current, context.clone());
+        }
+        if let Some(name) = name.filter(|name| *name != current) {
+            renamed.add(Section::Context, name, context);
+        }
     }
-    named.use_context(original.current_context());
+    renamed.use_context(current);
 
-    Ok(named.to_yaml())
+    Ok(renamed.to_yaml())
 }

@@ -65,9 +65,9 @@ fn a_named_file_still_serves_scripts_and_survives_a_restart() {
         let text = std::fs::read_to_string(&path).unwrap();
         let file = Kubeconfig::parse(text.as_bytes()).unwrap();
 
-        let expected = "quorate quorate/eu; kubernetes-admin kubernetes-admin/eu; kubernetes-admin@quorate eu";
+        let expected = "quorate/eu; kubernetes-admin/eu; kubernetes-admin@quorate eu";
         assert_eq!(names(&path), expected);
-        assert_eq!(*file.current(Section::Context), json!({"cluster": "quorate", "user": "kubernetes-admin"}));
+        assert_eq!(*file.current(Section::Context), json!({"cluster": "quorate/eu", "user": "kubernetes-admin/eu"}));
         for key in ["server:", "certificate-authority-data:", "client-certificate-data:", "client-key-data:"] {
             assert_eq!(text.matches(key).count(), 1, "{key}");
         }
@@ -78,11 +78,11 @@ fn a_named_file_still_serves_scripts_and_survives_a_restart() {
 fn an_existing_file_keeps_its_names_and_an_unnamed_cluster_gets_none() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("eu.kc");
-    let released = "quorate; kubernetes-admin; kubernetes-admin@quorate";
+    let unnamed = "quorate; kubernetes-admin; kubernetes-admin@quorate";
 
     for (held, flags, expected) in [
-        ("", "", released),
-        ("{name: quorate}", " --name eu", released),
+        ("", "", unnamed),
+        ("{name: quorate}", " --name eu", unnamed),
         ("{name: quorate/west}", " --name eu", "quorate/west; kubernetes-admin/west; kubernetes-admin@quorate west"),
     ] {
         let _gone_already = std::fs::remove_dir_all(home.path().join("eu"));
@@ -90,6 +90,27 @@ fn an_existing_file_keeps_its_names_and_an_unnamed_cluster_gets_none() {
 
         let _cluster = up(home.path(), "eu", flags);
         assert_eq!(names(&path), expected);
+    }
+}
+
+/// Release 0.3.0 listed a named cluster and its user twice, by YAML aliases.
+#[test]
+fn a_file_with_two_names_keeps_both_and_gets_new_credentials_under_each() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("eu.kc");
+    let held = "clusters: [{name: quorate, cluster: &cluster {server: 'https://localhost:1'}}, \
+                {name: quorate/eu, cluster: *cluster}]";
+    std::fs::write(&path, held).unwrap();
+
+    for _start in 0..2 {
+        let _cluster = up(home.path(), "eu", " --name eu");
+
+        let expected = "quorate quorate/eu; kubernetes-admin kubernetes-admin/eu; kubernetes-admin@quorate eu";
+        assert_eq!(names(&path), expected);
+        for context in ["kubernetes-admin@quorate", "eu"] {
+            let status = within(home.path(), &format!("status --kubeconfig eu.kc --context {context}"));
+            assert!(said(status).contains("eu-1"), "{context}");
+        }
     }
 }
 
