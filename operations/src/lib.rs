@@ -1,8 +1,6 @@
 //! What an operator does with a cluster, and what a member does for its operator: upgrades, undo, migration from and to
 //! etcd, startup manifests, status and health warnings, kubeconfigs, the virtual IP, and the stand-in for envtest.
 //!
-//! Internal: the `quorate` binary uses this crate. It is not offered to other programs, and may change in any release.
-//!
 //! Knows the store, the API server and the API's client. It knows no node, controller or hub, and parses no flags:
 //! the binary passes in options and an `Env`. Errors name the flag that the user has to change.
 //!
@@ -12,7 +10,7 @@
 //! [`manifests`], [`virtual_ip`] and its side of [`upgrade`] beside its API server.
 //!
 //! Invariants: undo and manifests delete no object. A binary is installed only after it has passed a trial. The messages
-//! of upgrades and of the status route stay readable by earlier releases.
+//! of upgrades and of the status route stay readable by the previous release.
 //!
 //! Bounds: an upgrade changes one machine at a time, and sends a binary of at most 2 GiB in pieces of 2 MiB. Undo reads
 //! and writes 16 objects at a time. Health is checked every 10 seconds.
@@ -24,7 +22,6 @@
 //! 3. `health`, `status`, `undo`
 //! 4. `upgrade`
 
-#[doc(hidden)]
 pub mod backup_age;
 pub mod envtest;
 pub mod health;

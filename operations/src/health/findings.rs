@@ -77,9 +77,7 @@ pub struct Summary {
 impl Report {
     /// From another member's status, which was asked for and answered at these Unix milliseconds. None if it has no report yet.
     pub(super) fn read(status: &Value, sent: i64, answered: i64) -> Option<Self> {
-        let Some(own) = status.get("own") else {
-            return Some(Self { version: "an earlier release".to_owned(), ..Self::default() });
-        };
+        let own = &status["own"];
         let time = own["timeMs"].as_i64()?;
         Some(Self {
             version: own["version"].as_str()?.to_owned(),
@@ -245,11 +243,8 @@ mod tests {
         assert!(of_b(|b| b.disk = Some([9 << 30, 1 << 40])).starts_with("member b has 9663 MB"));
         assert!(of_b(|b| b.skew_ms = -61_000).starts_with("the clock of member b is 61 s behind that of a"));
         assert!(of_b(|b| b.settings.extend([("hub".into(), "true".into())])).contains(r#""false" on a; "true" on b"#));
-        let old = of_b(|b| *b = Report::read(&json!({}), 0, 0).unwrap());
-        assert_eq!(
-            old,
-            r#"the members' versions differ: "1" on a; "an earlier release" on b; finish the upgrade, or go back"#
-        );
+        let old = of_b(|b| b.version = "0".to_owned());
+        assert_eq!(old, r#"the members' versions differ: "1" on a; "0" on b; finish the upgrade, or go back"#);
     }
 
     #[test]

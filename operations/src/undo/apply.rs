@@ -121,15 +121,6 @@ async fn create(client: &Client, step: &Step) -> Result<Value, Error> {
         Err(error) if has_status && error.is_refused() && error.message().contains("status") => {
             Err(conflict(format!("{}; --without-status creates it without its status", error.message())))
         }
-        // A member of 0.2.0 does not know the option.
-        Ok(created) if has_status && created["status"] != step.body["status"] => {
-            let patch = json!({"status": step.body["status"]});
-            match send(client, Request::merge_patch(&format!("{}/status", wanted.path()), &patch)).await {
-                Err(error) if error.is_not_found() => Ok(created),
-                Err(error) => Err(conflict(format!("created, but without its status: {error}"))),
-                patched => patched,
-            }
-        }
         created => created,
     }
 }

@@ -29,8 +29,6 @@ pub struct Item {
     #[serde(default)]
     pub group: String,
     pub resource: String,
-    /// Members of 0.2.0 leave it out.
-    #[serde(default)]
     pub name: String,
     pub revision: u64,
     /// None for a version that is older than the log that was read, or was written in a gap of it.
@@ -107,9 +105,6 @@ impl History for Client {
         Box::pin(async move {
             let answer = self.attempt(&request).await.map_err(|error| match error.code() {
                 Some(404) => anyhow!("this server keeps no history; upgrade its members"),
-                Some(400) if subject.name.is_empty() && matches!(when, When::Since(_)) => {
-                    anyhow!("this server cannot list the changes of a namespace; upgrade its members")
-                }
                 Some(_) => anyhow!(error.message().to_owned()),
                 None => error.into(),
             })?;
@@ -117,11 +112,7 @@ impl History for Client {
                 bail!("{error}");
             }
 
-            let mut past: Past = serde_json::from_value(answer)?;
-            for item in past.items.iter_mut().filter(|item| item.name.is_empty()) {
-                item.object["metadata"]["name"].as_str().unwrap_or(&subject.name).clone_into(&mut item.name);
-            }
-            Ok(past)
+            Ok(serde_json::from_value(answer)?)
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Which other hosts use the virtual IP, and whether they are members of this cluster.
 //!
-//! A live member reports its MAC address. A member that is cut off, or runs an earlier release, does not. So an unknown
+//! A live member reports its MAC address. A member that is cut off does not. So an unknown
 //! claimant is asked by ARP for the members' own addresses, and is foreign unless it has one. An ARP proxy answers for
 //! those too, and is thereby not mistaken for an owner. The tag of another cluster overrules both, because a restored copy
 //! may run on a member's machine.
