@@ -69,7 +69,6 @@ impl fmt::Display for BucketUrl {
 
 /// How to reach a bucket.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BucketSettings {
     pub url: BucketUrl,
     /// None for Amazon's.
@@ -80,31 +79,14 @@ pub struct BucketSettings {
     /// None for the machine's CAs.
     pub ca_file: Option<PathBuf>,
     /// The bucket's name goes into the host name, not into the path.
-    #[doc(hidden)]
     pub is_virtual_hosted: bool,
     /// The server-side encryption that uploads ask for.
-    #[doc(hidden)]
     pub sse: Option<String>,
-    #[doc(hidden)]
     pub sse_kms_key_id: Option<String>,
 }
 
 impl BucketSettings {
-    pub fn new(url: BucketUrl, region: String) -> Self {
-        Self {
-            url,
-            endpoint: None,
-            region,
-            credentials_file: None,
-            ca_file: None,
-            is_virtual_hosted: false,
-            sse: None,
-            sse_kms_key_id: None,
-        }
-    }
-
     /// Reads no file, and sends nothing.
-    #[doc(hidden)]
     pub fn validate(&self) -> anyhow::Result<()> {
         connection::endpoint(self).map(drop)
     }

@@ -78,7 +78,6 @@ fn fields(name: &str) -> Option<[&str; 3]> {
 
 /// A snapshot, as the names of its files describe it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Backup {
     pub position: SnapshotPosition,
     pub bytes: u64,

@@ -23,15 +23,15 @@ use self::shipper::{Shipped, Shipper};
 use self::snapshots::Snapshots;
 pub use self::status::Notice;
 use self::status::Status;
-use crate::bucket::{Bucket, BucketSettings};
 use crate::catalog::{Backup, Chunk, Series};
 use crate::directory::{self, Usage};
 use crate::keys::{Keys, UnknownKey};
 use crate::local_keys::LocalKeys;
 use crate::manifest::Setup;
 use crate::offsite::resolver::Resolver;
-use crate::offsite::{COPY_EVERY, Destination, Offsite, OffsiteConfig, Retention, Target, record};
+use crate::offsite::{COPY_EVERY, Offsite, OffsiteConfig, Target, record};
 use crate::place::Place;
+use crate::retention::Retention;
 use crate::{DIRECTORY, Damaged};
 
 const RETRY_FIRST: Duration = Duration::from_secs(1);
@@ -41,7 +41,6 @@ const REPORT_EVERY: Duration = Duration::from_millis(500);
 const SCRATCH: &str = "backups.scratch";
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Config {
     pub data_dir: PathBuf,
     /// Of the data directory's disk; with 0 nothing is written there.
@@ -49,41 +48,13 @@ pub struct Config {
     pub interval: Duration,
     /// How many snapshots are kept, with the log from the first of them on.
     pub keep: usize,
-    pub upload: Option<Upload>,
     pub setup: Setup,
-    /// Takes the place of `upload`, and shares one bucket among the members.
-    #[doc(hidden)]
-    pub offsite: Option<OffsiteConfig>,
+    pub offsite: OffsiteConfig,
 }
 
 impl Config {
-    pub fn new(
-        data_dir: PathBuf,
-        disk_percent: u8,
-        interval: Duration,
-        keep: usize,
-        upload: Option<Upload>,
-        setup: Setup,
-    ) -> Self {
-        Self { data_dir, disk_percent, interval, keep, upload, setup, offsite: None }
-    }
-
     fn retention(&self) -> Retention {
         Retention { interval: self.interval, latest: self.keep, daily: 0, weekly: 0 }
-    }
-}
-
-/// A bucket and its recovery keys.
-#[derive(Clone, Debug)]
-pub struct Upload {
-    pub(crate) bucket: Bucket,
-    pub(crate) keys: Keys,
-}
-
-impl Upload {
-    /// Checks the settings; sends nothing.
-    pub fn new(settings: &BucketSettings, keys: Keys, env: &Env) -> anyhow::Result<Self> {
-        Ok(Self { bucket: Bucket::open(settings, &env.clock)?, keys })
     }
 }
 
@@ -115,21 +86,17 @@ impl Backups {
         notify: impl Fn(Notice) + Send + 'static,
         scope: &Scope,
     ) -> Arc<Self> {
-        let retention = config.retention();
-        let fixed = config.upload.clone().map(|Upload { bucket, keys }| Destination { bucket, keys, retention });
-        let offsite = config.offsite.as_ref().map_or_else(|| Offsite::fixed(fixed), Offsite::new);
-
-        if let Some(shared) = &config.offsite {
-            match Resolver::new(shared, &config.setup, offsite.clone(), store.clone(), env.clone()) {
-                Ok(resolver) => scope.spawn_until_cancelled("backup-bucket", Box::pin(resolver.run())),
-                Err(error) => tracing::error!("this member cannot upload backups: {error:#}"),
-            }
+        let offsite = Offsite::new(&config.offsite);
+        match Resolver::new(&config.offsite, &config.setup, offsite.clone(), store.clone(), env.clone()) {
+            Ok(resolver) => scope.spawn_until_cancelled("backup-bucket", Box::pin(resolver.run())),
+            Err(error) => tracing::error!("this member cannot upload backups: {error:#}"),
         }
 
-        Self::start_with(offsite, config, store, env, notify, scope)
+        Self::start_keepers(offsite, config, store, env, notify, scope)
     }
 
-    pub(crate) fn start_with(
+    /// Uploads to whichever bucket `offsite` names.
+    pub(crate) fn start_keepers(
         offsite: Offsite,
         config: Config,
         store: Store,
@@ -175,7 +142,6 @@ impl Backups {
         backups
     }
 
-    #[doc(hidden)]
     pub fn offsite(&self) -> Offsite {
         self.offsite.clone()
     }

@@ -40,17 +40,14 @@ mod volumes;
 
 pub use bucket::{BucketSettings, BucketUrl};
 pub use catalog::Backup;
-pub use keeper::{Backups, Config, Notice, Past, Upload};
+pub use keeper::{Backups, Config, Notice, Past};
 pub use keys::Keys;
 pub use manifest::Setup;
-#[doc(hidden)]
 pub use offsite::{Freshness, Offsite, OffsiteConfig, OwnBucket};
 pub use query::{Query, When};
 pub use repository::{Listed, Prepared, Repository};
-#[doc(hidden)]
 pub use retention::Retention;
 pub use scratch::ScratchDir;
-#[doc(hidden)]
 pub use volumes::{VolumeBucket, VolumeObject};
 
 /// The folder of a data directory that holds its backups.

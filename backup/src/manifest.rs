@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// What a cluster consists of beside its store.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Setup {
     /// The files of the PKI directory, by name.
     pub pki: BTreeMap<String, String>,

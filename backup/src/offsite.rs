@@ -18,13 +18,12 @@ use tokio::sync::watch;
 
 use crate::bucket::{Bucket, BucketSettings};
 use crate::keys::Keys;
-pub(crate) use crate::retention::Retention;
+use crate::retention::Retention;
 
 /// With the time of one request, this is how much of the latest writes a backup may lack by default.
 pub(crate) const COPY_EVERY: Duration = Duration::from_secs(1);
 
 /// What a member contributes to the cluster's off-site backups.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct OffsiteConfig {
     pub own: Option<OwnBucket>,
@@ -34,7 +33,6 @@ pub struct OffsiteConfig {
 }
 
 /// A bucket that this member's flags name. Its files are read again and again, and need not be usable at the start.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct OwnBucket {
     pub settings: BucketSettings,
@@ -70,7 +68,6 @@ pub(crate) struct Health {
     pub(crate) freshness: Option<Freshness>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freshness {
     /// Since the last verified upload; before the first, since the bucket was configured.
@@ -87,7 +84,6 @@ impl Health {
 }
 
 /// A handle to the cluster's bucket, which may change while a member runs.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Offsite {
     target: watch::Sender<Option<Target>>,
@@ -100,9 +96,10 @@ impl Offsite {
         Self { is_rehearsal: config.is_rehearsal, ..Self::default() }
     }
 
-    pub(crate) fn fixed(destination: Option<Destination>) -> Self {
-        let target = |destination| Target { destination, upload_interval: COPY_EVERY, flags: BTreeMap::new() };
-        Self { target: watch::Sender::new(destination.map(target)), ..Self::default() }
+    #[cfg(test)]
+    pub(crate) fn fixed(destination: Destination) -> Self {
+        let target = Target { destination, upload_interval: COPY_EVERY, flags: BTreeMap::new() };
+        Self { target: watch::Sender::new(Some(target)), ..Self::default() }
     }
 
     /// None if the cluster has no bucket; an error if this member cannot use it.

@@ -21,7 +21,6 @@ const MAX_VERSIONS: usize = 1000;
 const MAX_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum When {
     /// The values that the keys had at so many milliseconds since 1970.
     At(i64),
@@ -37,7 +36,6 @@ impl When {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Query {
     /// Keys in which `*` stands for anything between two slashes.
     pub patterns: Vec<String>,
@@ -53,7 +51,6 @@ impl Query {
 
     /// Asks only for the last update of each key before each deletion, and before its value or that of the first pattern's
     /// key gains `marker`. Keys that match `except` are left out.
-    #[doc(hidden)]
     #[must_use]
     pub fn summarised(self, marker: String, except: Vec<String>) -> Self {
         Self { summary: Some(Rules { marker, except }), ..self }

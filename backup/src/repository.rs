@@ -21,7 +21,6 @@ pub struct Repository(pub(crate) Place);
 
 /// A series: snapshots, and the log from the first of them on.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Listed {
     /// The oldest first.
     pub earlier: Vec<Backup>,
@@ -42,7 +41,6 @@ impl Listed {
 
 /// What the store's crate restores from.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Prepared {
     pub cluster: String,
     pub snapshot: PathBuf,
@@ -79,7 +77,6 @@ impl Repository {
     }
 
     /// For each snapshot of a series, the time up to which its log goes.
-    #[doc(hidden)]
     pub async fn log_ends(&self, series: &Listed) -> anyhow::Result<Vec<Option<Timestamp>>> {
         let planned = series.backups().skip(1).map(|next| next.position.taken_at).chain([series.last_written]);
         if matches!(self.0, Place::Directory(_)) {
@@ -91,13 +88,11 @@ impl Repository {
     }
 
     /// The size of a series' latest snapshot and of the log after it.
-    #[doc(hidden)]
     pub async fn size(&self, series: &Listed) -> anyhow::Result<u64> {
         let log = self.0.log_from(&series.latest.series, series.latest.position.index).await?;
         Ok(series.latest.bytes + log.iter().map(|file| file.bytes).sum::<u64>())
     }
 
-    #[doc(hidden)]
     pub async fn setup(&self, backup: &Backup, keys: &Keys) -> anyhow::Result<Setup> {
         Ok(self.0.manifest(backup, keys).await?.0.setup)
     }

@@ -10,7 +10,6 @@ const DAY_SECONDS: i64 = 86_400;
 const EPOCH_WEEKDAY: i64 = 3;
 
 /// How often snapshots are taken, and how many are kept.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Retention {
     pub interval: Duration,

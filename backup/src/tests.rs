@@ -17,7 +17,7 @@ use crate::bucket::{Bucket, PART_BYTES};
 use crate::catalog::Chunk;
 use crate::offsite::{Destination, Offsite};
 use crate::place::Place;
-use crate::{Backups, Config, Keys, Repository, Retention, Setup, Upload};
+use crate::{Backups, Config, Keys, OffsiteConfig, Repository, Retention, Setup};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const MARK: &str = "q7Zk3xPv9WbY";
@@ -61,13 +61,27 @@ impl Lab {
         Place::Bucket(self.bucket())
     }
 
+    /// Without backups in the data directory.
+    fn config(&self) -> Config {
+        Config {
+            data_dir: self.home.path().to_owned(),
+            disk_percent: 0,
+            interval: HOUR,
+            keep: 1,
+            setup: Setup::default(),
+            offsite: OffsiteConfig::default(),
+        }
+    }
+
     fn start(&self, interval: Duration, recovery_keys: &[u8]) -> Scope {
         let setup = Setup { pki: [("ca.key".to_owned(), MARK.to_owned())].into(), ..Setup::default() };
-        let upload = Some(Upload { bucket: self.bucket(), keys: keys(recovery_keys) });
-        let config = Config::new(self.home.path().to_owned(), 10, interval, 2, upload, setup);
+        let config = Config { disk_percent: 10, interval, keep: 2, setup, ..self.config() };
+        let retention = Retention { interval, latest: 2, daily: 0, weekly: 0 };
+        let offsite = Offsite::fixed(Destination { bucket: self.bucket(), keys: keys(recovery_keys), retention });
+
         let scope = Scope::root("backups");
         self.store.report_backups(Vec::new());
-        Backups::start(config, self.store.clone(), self.env.clone(), drop, &scope);
+        Backups::start_keepers(offsite, config, self.store.clone(), self.env.clone(), drop, &scope);
         scope
     }
 
@@ -215,12 +229,11 @@ async fn a_daily_snapshot_outlives_its_log_and_is_still_checked() {
     let clock = Clock::simulated("2026-06-01T12:00:00Z".parse().unwrap());
     let lab = Lab::with_env(Env { clock, ..Env::real() }).await;
     let retention = Retention { interval: Duration::from_secs(1), latest: 1, daily: 2, weekly: 0 };
-    let offsite = Offsite::fixed(Some(Destination { bucket: lab.bucket(), keys: keys(&[1]), retention }));
-    let config = Config::new(lab.home.path().to_owned(), 0, HOUR, 1, None, Setup::default());
+    let offsite = Offsite::fixed(Destination { bucket: lab.bucket(), keys: keys(&[1]), retention });
     let scope = Scope::root("backups");
 
     lab.put("a", MARK).await;
-    Backups::start_with(offsite, config, lab.store.clone(), lab.env.clone(), drop, &scope);
+    Backups::start_keepers(offsite, lab.config(), lab.store.clone(), lab.env.clone(), drop, &scope);
     lab.until("a verified snapshot", async || !lab.names(".verified").await.is_empty()).await;
 
     lab.env.clock.set_offset(86_400_000);

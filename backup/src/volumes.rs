@@ -12,13 +12,13 @@ use ring::hmac;
 use crate::Damaged;
 use crate::bucket::Bucket;
 use crate::keys::Secret;
-use crate::offsite::{Offsite, Retention};
+use crate::offsite::Offsite;
+use crate::retention::Retention;
 
 const FOLDER: &str = "volumes";
 const KEY_ID_DIGITS: usize = 8;
 
 /// Names are relative to the folder. The recovery keys cannot be read from it.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct VolumeBucket {
     bucket: Bucket,
@@ -27,7 +27,6 @@ pub struct VolumeBucket {
     pub is_read_only: bool,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct VolumeObject {
     /// The last segment only.

@@ -69,20 +69,18 @@ pub(crate) fn config(api: &ApiFlags, data_dir: &Path, pki_dir: &Path) -> anyhow:
     shared.retain(|name, _| is_of_bucket(name) || ["backup-interval", "backup-keep"].contains(&name.as_str()));
     let own = flags.own_bucket(shared)?;
 
-    let mut config = Config::new(
-        data_dir.to_owned(),
-        flags.backup_disk_percent,
-        flags.backup_interval,
-        flags.backup_keep.into(),
-        None,
+    Ok(Config {
+        data_dir: data_dir.to_owned(),
+        disk_percent: flags.backup_disk_percent,
+        interval: flags.backup_interval,
+        keep: flags.backup_keep.into(),
         setup,
-    );
-    config.offsite = Some(OffsiteConfig {
-        own,
-        wrapping_files: WRAPPING_FILES.into(),
-        is_rehearsal: api.backup.rehearsal.is_some(),
-    });
-    Ok(config)
+        offsite: OffsiteConfig {
+            own,
+            wrapping_files: WRAPPING_FILES.into(),
+            is_rehearsal: api.backup.rehearsal.is_some(),
+        },
+    })
 }
 
 fn register_metrics(offsite: &Offsite, registry: &prometheus::Registry) -> prometheus::Result<()> {
@@ -98,8 +96,7 @@ fn register_metrics(offsite: &Offsite, registry: &prometheus::Registry) -> prome
 
 fn setup((command, given): &(String, Vec<Given>), pki_dir: &Path) -> anyhow::Result<Setup> {
     let pki = read_pki(pki_dir).with_context(|| format!("cannot back up {}", pki_dir.display()))?;
-    let mut setup = Setup::default();
-    (setup.pki, setup.command) = (pki, command.clone());
+    let mut setup = Setup { pki, command: command.clone(), ..Setup::default() };
     for Given { name, value, value_name } in given {
         if OF_THE_MEMBER.contains(&name.as_str()) {
             setup.member_flags.insert(name.clone(), value.clone());
@@ -143,7 +140,7 @@ pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
         name: Some(store.status().name),
         ..ObjectReference::default()
     };
-    let notify = move |Notice { destination, problem, .. }| {
+    let notify = move |Notice { destination, problem }| {
         events.record(match problem {
             Some(why) => {
                 Event::new(member.clone(), Severity::Warning, "BackupFailing", format!("{destination}: {why}"))
@@ -161,7 +158,7 @@ pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
     if let Err(error) = register_metrics(&offsite, &server.settings().metrics) {
         tracing::warn!(%error, "the age of uploads is missing from the metrics");
     }
-    server.serve_history(Source::new(move |Question { patterns, time, with_changes, summary_except, .. }| {
+    server.serve_history(Source::new(move |Question { patterns, time, with_changes, summary_except }| {
         let when = if with_changes { When::Since(time.as_millisecond()) } else { When::At(time.as_millisecond()) };
         let query = Query::new(patterns, when);
         let past = backups.clone().query(match summary_except {

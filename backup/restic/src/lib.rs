@@ -1,7 +1,5 @@
 //! Runs restic for the backups of volumes, and defines what nodes and members exchange about them.
 //!
-//! Internal: not offered to programs.
-//!
 //! It knows restic's command line, and nothing of buckets or recovery keys.
 //!
 //! Start at [`Remote`] and [`restore`] for a node, at [`Restic`] for the child process, and at [`record`] for what is stored.

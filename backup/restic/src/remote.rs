@@ -118,7 +118,7 @@ impl Relay<'_> {
 
         let (head, body) = self.remote.api.kube().send(request).await?.into_parts();
         let body = body.collect_bytes().await?;
-        // A member of an earlier release answers 404 too, but with a body.
+        // A 404 with a body is a refusal by the member, not a missing file.
         let is_absent =
             matches!(head.status, StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE) && body.is_empty();
         if !head.status.is_success() && !is_absent {

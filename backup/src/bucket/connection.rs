@@ -86,8 +86,16 @@ mod tests {
     use super::*;
 
     fn resolved(given: Option<&str>, region: &str, is_virtual_hosted: bool) -> String {
-        let plain = BucketSettings::new("s3://b/p".parse().unwrap(), region.to_owned());
-        let settings = BucketSettings { endpoint: given.map(str::to_owned), is_virtual_hosted, ..plain };
+        let settings = BucketSettings {
+            url: "s3://b/p".parse().unwrap(),
+            endpoint: given.map(str::to_owned),
+            region: region.to_owned(),
+            credentials_file: None,
+            ca_file: None,
+            is_virtual_hosted,
+            sse: None,
+            sse_kms_key_id: None,
+        };
         endpoint(&settings).unwrap_or_else(|error| error.to_string())
     }
 

@@ -22,7 +22,6 @@ const COPY_LIMIT: Duration = Duration::from_secs(5);
 const MAX_SERIES: usize = 8;
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Past {
     /// The time that was asked for, or the later one at which the backups begin.
     pub from: Timestamp,

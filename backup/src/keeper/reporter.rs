@@ -58,10 +58,7 @@ fn with_health(upload: Option<BackupReport>, health: &Health, leader_reports: bo
 
     let cause = match &upload {
         Some(upload) => Some(upload.problem.clone()).filter(|problem| !problem.is_empty()),
-        None => health
-            .problem
-            .is_none()
-            .then(|| "there is no leader, or it runs an earlier release without --backup-url".to_owned()),
+        None => health.problem.is_none().then(|| "there is no leader".to_owned()),
     };
 
     let mut report = upload.unwrap_or_default();

@@ -14,7 +14,6 @@ const LAG_LIMIT: Duration = Duration::from_secs(15);
 
 /// A destination has begun or ceased to fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Notice {
     pub destination: String,
     /// None when it works again.

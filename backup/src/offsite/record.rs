@@ -1,5 +1,5 @@
 //! The store's record of the cluster's bucket. Its secrets are encrypted with keys of the PKI, so that a snapshot or a disk
-//! alone reveals none of them. Earlier releases never read it.
+//! alone reveals none of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +13,10 @@ use quorate_raft_store::{MemberId, Revision, Store};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::{Freshness, OwnBucket, Retention};
+use super::{Freshness, OwnBucket};
 use crate::bucket::{Connection, Credentials};
 use crate::keys::{Keys, Secret};
+use crate::retention::Retention;
 
 pub(super) const KEY: &str = "local/-/backup/bucket";
 /// Beyond two intervals, in which four verifications are due.

@@ -208,7 +208,7 @@ impl Resolver {
         is_recent.then(|| Health { url: origin.url.clone(), problem: Some(NOT_INHERITED.to_owned()), freshness: None })
     }
 
-    /// Takes the time from the leader's report, which a leader of an earlier release sends too.
+    /// Takes the time from the leader's report.
     fn with_proof(&self, record: &Record) -> Record {
         let reports = self.store.backups().into_iter().filter(|(_, report)| report.destination == record.url);
         let verified_at = reports.filter_map(|(_, report)| report.verified_at).max();

@@ -1,7 +1,5 @@
 //! The leader's part in the backups of volumes: it schedules them, relays them to the bucket, verifies and prunes them.
 //!
-//! Internal: not offered to programs.
-//!
 //! It knows the public API and the bucket, and nothing of how a node copies a volume.
 //!
 //! Start at [`Leader`] and [`Routes`]. `schedule` and `retention` are the pure centres, and `folder` has the names of all

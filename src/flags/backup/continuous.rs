@@ -140,12 +140,16 @@ pub(crate) enum Addressing {
 
 impl S3 {
     pub(crate) fn settings(&self, url: BucketUrl) -> anyhow::Result<BucketSettings> {
-        let mut settings =
-            BucketSettings::new(url, self.s3_region.clone().unwrap_or_else(|| DEFAULT_REGION.to_owned()));
-        (settings.endpoint, settings.ca_file) = (self.s3_endpoint.clone(), self.s3_ca_file.clone());
-        settings.credentials_file = self.s3_credentials_file.as_ref().map(std::path::absolute).transpose()?;
-        settings.is_virtual_hosted = self.s3_addressing == Some(Addressing::Virtual);
-        Ok(settings)
+        Ok(BucketSettings {
+            url,
+            endpoint: self.s3_endpoint.clone(),
+            region: self.s3_region.clone().unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+            credentials_file: self.s3_credentials_file.as_ref().map(std::path::absolute).transpose()?,
+            ca_file: self.s3_ca_file.clone(),
+            is_virtual_hosted: self.s3_addressing == Some(Addressing::Virtual),
+            sse: None,
+            sse_kms_key_id: None,
+        })
     }
 
     /// Each flag with its value, for a file of flags.
