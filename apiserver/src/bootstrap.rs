@@ -28,7 +28,7 @@ use futures::{TryStreamExt, stream};
 use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_registry::pod_cidr;
-pub use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_registry::settings::Settings;
 use quorate_apiserver_server::ledger_check;
 use quorate_apiserver_server::loopback::{self, Client};
 use quorate_apiserver_server::server::Server;
@@ -143,7 +143,7 @@ async fn begin(server: &Server, term: u64) -> Result<(Client, Fence), Status> {
 async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Status> {
     let settings = &server.settings().cluster;
     let pki = server.pki().map(AsRef::as_ref);
-    if let Some(pods) = server.settings().ipv6_pod_network.filter(|_| server.settings().ipv6_only) {
+    if let Some(pods) = settings.pod_families.ipv6_only() {
         founding::record_ipv6_only(server.storage(), pods).await?;
     }
     founding::record(server.storage(), settings, pki, server.settings().replace_authority, fence).await?;

@@ -9,12 +9,11 @@ use ipnet::{IpNet, Ipv6Net};
 use quorate_api::status::Status;
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_registry::pod_cidr::{self, PodNetwork};
+use quorate_apiserver_registry::settings::Settings;
 use quorate_apiserver_storage::fence::Fence;
 use quorate_apiserver_storage::record::Record;
 use quorate_apiserver_storage::{Storage, StoredError, key, read_status};
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Transaction};
-
-use crate::bootstrap::Settings;
 
 /// How a member's flags or files differ from what its cluster was created with, and what to do.
 #[derive(Debug, PartialEq, thiserror::Error)]

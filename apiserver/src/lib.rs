@@ -17,20 +17,19 @@
 //! Flow: [`Server::start`] → [`founding`] checks this member's settings → the member serves → the leader runs
 //! [`bootstrap`] and [`signers`].
 //!
-//! Invariants: a cluster keeps the address ranges and the CA that it was created with ([`founding`]); every released path
-//! still names its item (`tests/it/released.rs`). `tests/it/` tests all layers together.
+//! Invariants: a cluster keeps the address ranges and the CA that it was created with ([`founding`]).
+//! `tests/it/` tests all layers together.
 //!
 //! Bounds: concurrent writes in [`bootstrap`]; each layer's head names its own.
 
-pub mod admission;
-pub mod authenticate;
 pub mod bootstrap;
 pub mod founding;
+pub mod legacy_tokens;
 pub mod signers;
 
 pub use quorate_api::{query, route};
-pub use quorate_apiserver_admission::warnings;
-pub use quorate_apiserver_auth::{access, authorize};
+pub use quorate_apiserver_admission::{self as admission, warnings};
+pub use quorate_apiserver_auth::{access, authenticate, authorize};
 pub use quorate_apiserver_outbound::{self as outbound, body};
 pub use quorate_apiserver_pki::{self as pki, attributes, identity};
 pub use quorate_apiserver_registry::{self as registry, pod_cidr, table};
@@ -42,8 +41,7 @@ pub use quorate_apiserver_storage::{self as storage, fence};
 pub use fence::Fence;
 pub use identity::Identity;
 pub use quorate_apiserver_server::binding_guards::GuardMode;
+pub use quorate_apiserver_server::config::ServerConfig;
 pub use quorate_apiserver_server::inprocess::InProcess;
 pub use quorate_apiserver_server::serve::{CLOSE_DEADLINE, MAX_CONNECTIONS};
-#[expect(deprecated, reason = "released paths")]
-pub use server::{Config, Options};
-pub use server::{OpenError, Server, ServerConfig};
+pub use server::{OpenError, Server};

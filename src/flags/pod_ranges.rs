@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use anyhow::{bail, ensure};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use quorate_apiserver::pod_cidr::PodNetwork;
+use quorate_apiserver::registry::settings::PodFamilies;
 
 use super::commands::ApiFlags;
 
@@ -17,10 +18,8 @@ const NUMBERING_BITS_MAX: u8 = 20;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PodRanges {
-    /// Its parts are reserved for nodes, also where pods have no IPv4.
     pub(crate) network: PodNetwork,
-    pub(crate) ipv6: Option<Ipv6Net>,
-    has_ipv4: bool,
+    pub(crate) families: PodFamilies,
 }
 
 impl PodRanges {
@@ -35,7 +34,8 @@ impl PodRanges {
         let cidr = super::range(FLAG, first)?;
         let longest = IPV6_NODE_PREFIX - node_prefix.saturating_sub(cidr.prefix_len());
         let ipv6 = second.map(|second| ipv6_range(text, second, longest)).transpose()?;
-        Ok(Self { network: PodNetwork { cidr, node_prefix }, ipv6, has_ipv4: true })
+        let families = ipv6.map_or(PodFamilies::Ipv4, PodFamilies::DualStack);
+        Ok(Self { network: PodNetwork { cidr, node_prefix }, families })
     }
 
     fn of_ipv6(text: &str, node_prefix: u8) -> anyhow::Result<Self> {
@@ -46,23 +46,19 @@ impl PodRanges {
         );
         let bits = (IPV6_NODE_PREFIX - ipv6.prefix_len()).min(NUMBERING_BITS_MAX);
         let network = PodNetwork { cidr: Ipv4Net::new(NUMBERING, node_prefix - bits)?, node_prefix };
-        Ok(Self { network, ipv6: Some(ipv6), has_ipv4: false })
-    }
-
-    pub(crate) fn ipv6_only(self) -> Option<Ipv6Net> {
-        self.ipv6.filter(|_| !self.has_ipv4)
+        Ok(Self { network, families: PodFamilies::Ipv6Only(ipv6) })
     }
 
     /// The range of pods' first addresses.
     pub(crate) fn first(self) -> IpNet {
-        self.ipv6_only().map_or(self.network.cidr.into(), IpNet::V6)
+        self.families.first_range(self.network)
     }
 
     /// Pods must reach DNS and the API, which are in the first range of `--service-cidr`.
     pub(crate) fn check_families(self, services: &str, advertise: SocketAddr) -> anyhow::Result<()> {
         let (first, second) = super::service_ranges(services)?;
         let begins_with_ipv6 = first.addr().is_ipv6();
-        if !self.has_ipv4 {
+        if self.families.ipv6_only().is_some() {
             ensure!(
                 begins_with_ipv6 && second.is_none(),
                 "--service-cidr {services}: the pods have only IPv6; give one IPv6 range, such as fd00:10:96::/112"
@@ -72,7 +68,7 @@ impl PodRanges {
                 "--advertise {advertise}: the pods have only IPv6, and could not reach the API there; give --listen or \
                  --advertise an IPv6 address of this machine"
             );
-        } else if begins_with_ipv6 && self.ipv6.is_some() {
+        } else if begins_with_ipv6 && self.families.ipv6().is_some() {
             bail!("--service-cidr {services}: in a dual-stack cluster the IPv4 range comes first");
         } else if begins_with_ipv6 {
             tracing::warn!(
@@ -86,7 +82,7 @@ impl PodRanges {
 
 /// The default of `--advertise`. The API's Service needs endpoints of the pods' family.
 pub(crate) fn advertised(flags: &ApiFlags) -> anyhow::Result<SocketAddr> {
-    super::default_paths::advertised(flags.listen, PodRanges::of(flags)?.ipv6_only().is_some())
+    super::default_paths::advertised(flags.listen, PodRanges::of(flags)?.families.ipv6_only().is_some())
 }
 
 /// `part` of the flag's `text`, with a prefix of at most `longest` bits.

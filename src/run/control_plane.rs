@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use ipnet::IpNet;
-use quorate_apiserver::GuardMode;
-use quorate_apiserver::bootstrap::Settings;
 use quorate_apiserver::founding::{self, FoundingError};
 use quorate_apiserver::pki::{Pki, PkiError};
 use quorate_apiserver::pod_cidr::{self, PodNetwork};
-use quorate_apiserver::server::{self, Server};
+use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver::server::Server;
 use quorate_apiserver::storage::Storage;
+use quorate_apiserver::{GuardMode, ServerConfig};
 use quorate_apiserver_encryption::Keyring;
 use quorate_env::{Env, Scope};
 use quorate_node::network::reach;
@@ -72,7 +72,6 @@ pub(crate) struct Membership {
 /// What this member would have made its cluster with.
 struct Founding {
     cluster: Settings,
-    pods: PodRanges,
     pki: Arc<Pki>,
     /// Whether its authority takes the recorded one's place.
     replaces: bool,
@@ -80,12 +79,6 @@ struct Founding {
 }
 
 impl Founding {
-    fn new(flags: &ApiFlags, cluster: &Settings, pki: &Arc<Pki>) -> anyhow::Result<Self> {
-        let pods = PodRanges::of(flags)?;
-        let (cluster, pki) = (cluster.clone(), Arc::clone(pki));
-        Ok(Self { cluster, pods, pki, replaces: flags.replace_pki, is_hub: flags.hub })
-    }
-
     fn own_pki(&self) -> Option<&Pki> {
         (!self.replaces).then_some(&*self.pki)
     }
@@ -93,7 +86,8 @@ impl Founding {
     /// At the start. What this member has may be older than the cluster's, so a difference is confirmed; where nobody can
     /// confirm it, [`Founding::settled`] judges later.
     async fn judge(&self, storage: &Storage) -> anyhow::Result<()> {
-        first_start::check(storage, self.pods.network, self.pods.ipv6, self.pods.first()).await?;
+        let Settings { pod_network, pod_families, .. } = self.cluster;
+        first_start::check(storage, pod_network, pod_families.ipv6(), self.cluster.first_pod_range()).await?;
         self.check_ipv6_only(storage).await?;
         let Err(refused) = founding::check(storage, &self.cluster, self.own_pki()).await else {
             self.check_mask_size(storage).await?;
@@ -128,10 +122,10 @@ impl Founding {
         // In this order: the IPv6 range is written first, so its absence is final once the other record exists.
         let Ok(Some(ipv4)) = pod_cidr::recorded(storage).await else { return Ok(()) };
         let ipv6 = founding::ipv6_only(storage).await?;
-        if ipv6 == self.pods.ipv6_only() {
+        if ipv6 == self.cluster.pod_families.ipv6_only() {
             return Ok(());
         }
-        let (told, recorded) = (self.pods.first(), ipv6.map_or(ipv4.cidr.into(), IpNet::V6));
+        let (told, recorded) = (self.cluster.first_pod_range(), ipv6.map_or(ipv4.cidr.into(), IpNet::V6));
         Err(FoundingError::Range { flag: "--cluster-cidr", users: "pods", told, recorded }.into())
     }
 
@@ -204,22 +198,28 @@ impl ControlPlane {
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
         let keyring = Keyring::open(flags.at_rest.settings(), &membership.data_dir, env).await?;
         let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
-        let founding = Founding::new(flags, &cluster, &pki)?;
+        let founding = Founding {
+            cluster: cluster.clone(),
+            pki: Arc::clone(&pki),
+            replaces: flags.replace_pki,
+            is_hub: flags.hub,
+        };
         if let Err(refused) = founding.judge(&Storage::new(store.clone())).await {
             // Nothing was served or written yet.
             store.close().await;
             report_unfinished(store_scope.close(shutdown::CLOSE).await);
             return Err(refused);
         }
-        let mut config = server_config(flags)?;
-        config.plugins = plugins;
-        config.pki = Some(Arc::clone(&pki));
-        config.served_names = served_names(flags, &membership);
-        config.cluster = cluster.clone();
-        (config.ipv6_pod_network, config.ipv6_only) = (founding.pods.ipv6, founding.pods.ipv6_only().is_some());
-        config.metrics = metrics.clone();
-        config.audit = audit;
-        config.max_connections = open_files::connections(listeners.len())?;
+        let config = ServerConfig {
+            plugins,
+            pki: Some(Arc::clone(&pki)),
+            served_names: served_names(flags, &membership),
+            cluster: cluster.clone(),
+            metrics: metrics.clone(),
+            audit,
+            max_connections: open_files::connections(listeners.len())?,
+            ..server_config(flags)?
+        };
         let server = Server::start(config, store.clone(), env.clone(), api.clone())?;
         keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
         if let Some(rehearsal) = flags.backup.rehearsal.clone() {
@@ -265,10 +265,11 @@ impl ControlPlane {
         if self.address.is_loopback() || flags.hub || is_without(&flags.without, Part::Routes) {
             return Ok(());
         }
-        let (Founding { cluster, pods, .. }, env) = (&self.founding, self.server.env());
+        let cluster = &self.founding.cluster;
+        let env = self.server.env();
         let identity = quorate_apiserver::Identity::new(ROUTES_USER, &[]).authenticated();
         let client = kube::Client::new(self.server.in_process(identity, None), "default");
-        let started = match (self.address, pods.first(), cluster.service_cidr_of_nodes()) {
+        let started = match (self.address, cluster.first_pod_range(), cluster.service_cidr_of_nodes()) {
             (IpAddr::V4(address), IpNet::V4(pod_cidr), IpNet::V4(service_cidr)) => {
                 reach::start(reach::Config { address, pod_cidr, service_cidr }, &client, env, &self.api)
             }
@@ -324,30 +325,31 @@ impl ControlPlane {
 }
 
 /// The settings that come from flags alone.
-fn server_config(flags: &ApiFlags) -> anyhow::Result<server::ServerConfig> {
-    let mut config = server::ServerConfig::default();
-    config.legacy_apis = flags.legacy_apis;
-    config.checks_policy_types = !is_without(&flags.without, Part::Controllers);
-    config.replace_authority = flags.replace_pki;
-    config.access = flags.access.settings()?;
-    config.flags.clone_from(&flags.told);
-    version::COMMIT.clone_into(&mut config.git_commit);
-    version::DATE.clone_into(&mut config.build_date);
-    config.seats = u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight);
-    config.webhook_budget = flags.admission_webhook_budget;
-    config.request_timeout = flags.request_timeout;
-    config.pod_groups = flags.pod_groups;
-    config.on_delete = flags.hub.then_some(quorate_federation::propagate::deletion::note_options);
-    config.pod_table_hint = flags.hub.then_some(hub_role::POD_TABLE_HINT);
-    config.memory_bytes = crate::process::memory_limit::read()?;
-    config.unverified_node_addresses.clone_from(&flags.unverified_node_addresses);
-    config.binding_guards = match flags.binding_guards {
-        BindingGuards::Enforce => GuardMode::Enforce,
-        BindingGuards::Audit => GuardMode::Audit,
-        BindingGuards::Off => GuardMode::Off,
-    };
-    config.schedulers = flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
-    Ok(config)
+fn server_config(flags: &ApiFlags) -> anyhow::Result<ServerConfig> {
+    Ok(ServerConfig {
+        legacy_apis: flags.legacy_apis,
+        checks_policy_types: !is_without(&flags.without, Part::Controllers),
+        replace_authority: flags.replace_pki,
+        access: flags.access.settings()?,
+        flags: flags.told.clone(),
+        git_commit: version::COMMIT.to_owned(),
+        build_date: version::DATE.to_owned(),
+        seats: u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight),
+        webhook_budget: flags.admission_webhook_budget,
+        request_timeout: flags.request_timeout,
+        pod_groups: flags.pod_groups,
+        on_delete: flags.hub.then_some(quorate_federation::propagate::deletion::note_options),
+        pod_table_hint: flags.hub.then_some(hub_role::POD_TABLE_HINT),
+        memory_bytes: crate::process::memory_limit::read()?,
+        unverified_node_addresses: flags.unverified_node_addresses.clone(),
+        binding_guards: match flags.binding_guards {
+            BindingGuards::Enforce => GuardMode::Enforce,
+            BindingGuards::Audit => GuardMode::Audit,
+            BindingGuards::Off => GuardMode::Off,
+        },
+        schedulers: flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect(),
+        ..ServerConfig::default()
+    })
 }
 
 /// A hub has no nodes to measure, and its objects may be meant for clusters that are not Quorate.
@@ -474,9 +476,9 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
     flags::scheduler::profiles(flags)?;
     let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
     let ranges = PodRanges::of(flags)?;
-    let PodRanges { network: pod_network, ipv6, .. } = ranges;
+    let PodRanges { network: pod_network, families: pod_families } = ranges;
     let pods = IpNet::V4(pod_network.cidr);
-    for pods in [ranges.first()].into_iter().chain(ipv6.map(IpNet::V6)) {
+    for pods in [ranges.first()].into_iter().chain(pod_families.ipv6().map(IpNet::V6)) {
         let overlaps = |range: &IpNet| pods.contains(range) || range.contains(&pods);
         if let Some(service_cidr) = [service_cidr].into_iter().chain(secondary_service_cidr).find(overlaps) {
             bail!(
@@ -496,6 +498,7 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
         service_cidr,
         secondary_service_cidr,
         pod_network,
+        pod_families,
         node_ports: flags::node_ports(&flags.service_node_port_range)?,
         cluster_dns: dns,
         cluster_domain: cluster_domain(&flags.cluster_domain)?,

@@ -4,7 +4,7 @@ mod standby;
 
 use std::sync::Arc;
 
-use quorate_apiserver::authenticate::legacy;
+use quorate_apiserver::legacy_tokens;
 use quorate_apiserver::pki::Pki;
 use quorate_apiserver::server::Server;
 use quorate_apiserver::{Fence, Identity};
@@ -245,7 +245,7 @@ impl Parts {
             let mut settings = quorate_controllers::Settings::new(
                 self.client(CONTROLLERS, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
                 Arc::new(move |name| parts.client(CONTROLLERS, Identity::controller(name), &own_fence)),
-                Arc::new(move |of| legacy::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
+                Arc::new(move |of| legacy_tokens::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
                 metrics,
                 self.cluster_ca_pem.clone(),
             );
@@ -264,7 +264,7 @@ impl Parts {
                 quorate_apiserver::signers::start(&self.server, fence, &part);
             }
             if self.selection.includes("legacy-serviceaccount-token-cleaner") {
-                legacy::cleaner::start(&self.server, fence, &part);
+                legacy_tokens::cleaner::start(&self.server, fence, &part);
             }
             if let Some(backups) = self.volume_backups.as_ref().filter(|_| self.selection.includes("volume-backup")) {
                 backups.lead(&self.server, fence, &part);

@@ -178,7 +178,6 @@ impl Authenticator {
     }
 
     /// The same without changing the request or counting an attempt, to check an open stream again.
-    #[doc(hidden)]
     pub async fn revalidate(&self, request: &Parts, path: &str, loopback: &dyn Loopback) -> Result<Identity, Refusal> {
         Ok(self.identify(request, path, loopback, OnOutage::Unchecked).await?.0)
     }

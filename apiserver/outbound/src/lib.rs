@@ -91,13 +91,9 @@ impl Outbound {
         (Self { scope, ..self.clone() }, guard)
     }
 
-    /// A client of what the `clientConfig` of an admission or conversion webhook names.
-    pub fn webhook(&self, client_config: &Value) -> Result<Client, ConfigError> {
-        self.webhook_as(client_config, &Credentials::default())
-    }
-
-    /// The same, showing what `credentials` have for that server.
-    pub fn webhook_as(&self, client_config: &Value, credentials: &Credentials) -> Result<Client, ConfigError> {
+    /// A client of the server that the `clientConfig` of an admission or conversion webhook names. It presents what
+    /// `credentials` have for that server.
+    pub fn webhook(&self, client_config: &Value, credentials: &Credentials) -> Result<Client, ConfigError> {
         let believed = Believed::of_bundle(&client_config["caBundle"])?;
         let service = &client_config["service"];
         let target = match ServiceReference::of(service) {

@@ -7,7 +7,6 @@
 mod channels;
 mod endpoint;
 mod error;
-#[doc(hidden)]
 pub mod reverse;
 mod shares;
 mod tls;

@@ -90,7 +90,6 @@ impl Identity {
 
     /// Whose share of a pool this user's requests count for. A namespace's editor can create any number of service accounts,
     /// so they share one, except for the controllers in `kube-system`.
-    #[doc(hidden)]
     pub fn tenant(&self) -> &str {
         match self.service_account_name() {
             Some(("kube-system", _)) | None => &self.user,

@@ -42,8 +42,8 @@ use sha2::{Digest, Sha256};
 
 pub use authority::{Authority, Leaf, Purpose, Subject};
 pub use files::write_private;
+use keys::SigningKey;
 pub use kubeconfig::kubeconfig;
-pub use token_key::TokenKey;
 
 /// Every name under which pods and people reach the API, beside the members' own addresses.
 const SERVER_NAMES: [&str; 6] = [
@@ -110,7 +110,7 @@ pub struct Pki {
     cluster: Authority,
     peer: Authority,
     front_proxy: Authority,
-    tokens: TokenKey,
+    tokens: SigningKey,
 }
 
 impl Pki {
@@ -127,7 +127,7 @@ impl Pki {
             files.push((format!("{file}.crt"), certificate));
             files.push((format!("{file}.key"), key));
         }
-        let (private, public) = TokenKey::generate()?;
+        let (private, public) = SigningKey::generate()?;
         files.push(("sa.key".to_owned(), private));
         files.push(("sa.pub".to_owned(), public));
         files::create_dir_with(dir, &files, env)?;
@@ -143,7 +143,7 @@ impl Pki {
             cluster: Authority::open(dir, "ca", env)?,
             peer: Authority::open(dir, "peer-ca", env)?,
             front_proxy: Authority::open(dir, "front-proxy-ca", env)?,
-            tokens: TokenKey::open(dir)?,
+            tokens: SigningKey::open(dir)?,
             dir: dir.to_owned(),
             env: env.clone(),
         })
@@ -177,7 +177,7 @@ impl Pki {
         &self.front_proxy
     }
 
-    pub fn tokens(&self) -> &TokenKey {
+    pub fn tokens(&self) -> &SigningKey {
         &self.tokens
     }
 

@@ -5,10 +5,9 @@ use std::path::Path;
 use rcgen::KeyPair;
 
 use super::{PkiError, files};
-use crate::keys::PublicKey;
-pub use crate::keys::SigningKey as TokenKey;
+use crate::keys::{PublicKey, SigningKey};
 
-impl TokenKey {
+impl SigningKey {
     /// A new key; private and public part in PEM.
     pub(super) fn generate() -> Result<(String, String), PkiError> {
         let pair = KeyPair::generate().map_err(|error| PkiError::Issue { reason: error.to_string() })?;

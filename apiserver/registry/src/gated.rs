@@ -95,18 +95,9 @@ impl Steps {
     }
 }
 
-/// Drops from a write of a kind's object what a server with default features does not know.
-pub fn drop_fields(kind: &Gvk, new: &mut Object, old: Option<&Object>) {
-    drop_reporting(kind, new, old, true);
-}
-
-/// For a server that serves no PodGroups.
-pub fn drop_scheduling_group(kind: &Gvk, new: &mut Object, old: Option<&Object>) {
-    drop_groups(kind, new, old, &mut Vec::new());
-}
-
-/// Does both, the second unless `pod_groups` are served. Returns a warning for each field that was dropped.
-pub fn drop_reporting(kind: &Gvk, new: &mut Object, old: Option<&Object>, pod_groups: bool) -> Vec<String> {
+/// Drops from a write of a kind's object what a server with default features does not know, and the scheduling group
+/// unless `pod_groups` are served. Returns a warning for each field that was dropped.
+pub fn drop_fields(kind: &Gvk, new: &mut Object, old: Option<&Object>, pod_groups: bool) -> Vec<String> {
     let Some(gates) = GATES.get(&(kind.group.as_str(), kind.kind.as_str())) else { return Vec::new() };
     let (mut unknown, mut off) = (Vec::new(), Vec::new());
     if gates.steps.reach_into(new.as_map()) {
@@ -233,13 +224,13 @@ mod tests {
         let kind = Gvk::new("apps", "v1", "Deployment");
         let mount = json!({"name": "v", "bindMountOptions": ["noexec"]});
         let mut new = deployment(Some("0700"), mount.clone());
-        let warnings = drop_reporting(&kind, &mut new, None, true);
+        let warnings = drop_fields(&kind, &mut new, None, true);
         let paths: Vec<&str> = warnings.iter().filter_map(|warning| Some(warning.split_once(':')?.0)).collect();
         let wanted = ["containers[0].volumeMounts[0].bindMountOptions", "volumes[0].emptyDir.mode"];
         assert_eq!(paths, wanted.map(|path| format!("spec.template.spec.{path}")));
         assert_eq!(new, deployment(None, json!({"name": "v"})));
         let mut kept = deployment(Some("0711"), mount);
-        drop_fields(&kind, &mut kept, Some(&deployment(Some("0700"), json!({"name": "v"}))));
+        drop_fields(&kind, &mut kept, Some(&deployment(Some("0700"), json!({"name": "v"}))), true);
         assert_eq!(kept, deployment(Some("0711"), json!({"name": "v"})));
     }
 
@@ -248,7 +239,7 @@ mod tests {
         let mut lease =
             Object::from_value(json!({"spec": {"holderIdentity": "a", "strategy": "x", "preferredHolder": "b"}}))
                 .unwrap();
-        drop_fields(&Gvk::new("coordination.k8s.io", "v1", "Lease"), &mut lease, None);
+        drop_fields(&Gvk::new("coordination.k8s.io", "v1", "Lease"), &mut lease, None, true);
         assert_eq!(lease.into_value(), json!({"spec": {"holderIdentity": "a"}}));
     }
 }

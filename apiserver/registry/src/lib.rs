@@ -86,7 +86,6 @@ pub use strategy::Strategy;
 
 /// One resource in one served version.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Row {
     pub resource: Arc<Resource>,
     /// The served version's name: `v1`.
@@ -164,13 +163,11 @@ impl Row {
     }
 
     /// The built-in type of the served version.
-    #[doc(hidden)]
     pub fn schema(&self) -> Option<&'static schema::Type> {
         self.schemas[0]
     }
 
     /// The built-in type of the stored version.
-    #[doc(hidden)]
     pub fn storage_schema(&self) -> Option<&'static schema::Type> {
         self.schemas[1]
     }

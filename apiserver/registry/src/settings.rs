@@ -3,12 +3,39 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
-use ipnet::{IpAdd, IpNet};
+use ipnet::{IpAdd, IpNet, Ipv6Net};
 
 use crate::pod_cidr::PodNetwork;
 
 /// The name of the ServiceCIDR that is made from the settings.
 pub const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
+
+/// The IP families of pods, with the IPv6 network of which each Node gets a /64.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PodFamilies {
+    Ipv4,
+    DualStack(Ipv6Net),
+    /// The IPv4 network only numbers the Nodes' ranges, and is never shown.
+    Ipv6Only(Ipv6Net),
+}
+
+impl PodFamilies {
+    pub fn ipv6(self) -> Option<Ipv6Net> {
+        match self {
+            Self::Ipv4 => None,
+            Self::DualStack(network) | Self::Ipv6Only(network) => Some(network),
+        }
+    }
+
+    pub fn ipv6_only(self) -> Option<Ipv6Net> {
+        self.ipv6().filter(|_| matches!(self, Self::Ipv6Only(_)))
+    }
+
+    /// The range of pods' first addresses.
+    pub fn first_range(self, ipv4: PodNetwork) -> IpNet {
+        self.ipv6_only().map_or(ipv4.cidr.into(), IpNet::V6)
+    }
+}
 
 /// The cluster's addresses and names; the same on every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +45,9 @@ pub struct Settings {
     /// Of the other family. With it, Services may be dual-stack.
     pub secondary_service_cidr: Option<IpNet>,
     pub node_ports: RangeInclusive<u16>,
+    /// Its parts are reserved for nodes, also where pods have no IPv4.
     pub pod_network: PodNetwork,
+    pub pod_families: PodFamilies,
     pub cluster_dns: IpAddr,
     pub cluster_domain: String,
     /// The port of the API on members; what the `kubernetes` service leads to.
@@ -34,6 +63,7 @@ impl Default for Settings {
             secondary_service_cidr: None,
             node_ports: 30_000..=32_767,
             pod_network: PodNetwork::default(),
+            pod_families: PodFamilies::Ipv4,
             cluster_dns: IpAddr::V4(Ipv4Addr::new(10, 96, 0, 10)),
             cluster_domain: "cluster.local".to_owned(),
             api_port: 6443,
@@ -46,6 +76,10 @@ impl Settings {
     /// One range for each family of Services, the primary first.
     pub fn service_cidrs(&self) -> Vec<IpNet> {
         [self.service_cidr].into_iter().chain(self.secondary_service_cidr).collect()
+    }
+
+    pub fn first_pod_range(&self) -> IpNet {
+        self.pod_families.first_range(self.pod_network)
     }
 
     /// The first address of the service network is the API's.

@@ -17,10 +17,9 @@ use std::time::Duration;
 
 use prometheus::{IntCounter, Registry};
 use quorate_apiserver_outbound::{ConfigError, Outbound};
-use quorate_apiserver_storage::metrics::Maker;
+use quorate_apiserver_storage::metrics::{Maker, MetricsError};
 use quorate_env::{Clock, Env, Scope};
 
-use crate::metrics::MetricsError;
 pub(crate) use policy::Level;
 pub use policy::{Policy, PolicyError};
 use queue::Queue;

@@ -32,7 +32,6 @@ use rules::{Arrival, Footprint};
 
 /// What happens to a binding that breaks required anti-affinity or hard topology spread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GuardMode {
     /// It is refused with 409.
     #[default]

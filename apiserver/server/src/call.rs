@@ -7,7 +7,7 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use http_body_util::BodyExt;
 use jiff::Timestamp;
-pub use quorate_api::codec::MAX_BODY_BYTES;
+use quorate_api::codec::MAX_BODY_BYTES;
 use quorate_api::name::GroupResource;
 use quorate_api::query::Query;
 use quorate_api::resource::Verb;

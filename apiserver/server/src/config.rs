@@ -1,4 +1,4 @@
-//! What the API server is told at its start.
+//! The API server's settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,15 +17,13 @@ use crate::{audit, chain, fairness, memory};
 
 type OnDelete = fn(&mut Object, Option<i64>);
 
-/// Made by [`Default`], and changed field by field.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ServerConfig {
     /// Serve the group-versions that Kubernetes removed, for old manifests.
     pub legacy_apis: bool,
     /// Write `status.typeChecking`. Upstream that is a controller's work, so it is off where controllers are.
     pub checks_policy_types: bool,
-    /// Of admission.
+    /// The admission plugins that are enabled, and their settings.
     pub plugins: Plugins,
     /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
     /// anonymous, and no tokens are issued.
@@ -39,10 +37,6 @@ pub struct ServerConfig {
     pub flags: BTreeMap<String, String>,
     /// The cluster's addresses and names.
     pub cluster: Settings,
-    /// Each new Node gets a /64 of it beside its IPv4 range.
-    pub ipv6_pod_network: Option<ipnet::Ipv6Net>,
-    /// Nodes get only their IPv6 range. The IPv4 network of `cluster` then just numbers these ranges, and is never shown.
-    pub ipv6_only: bool,
     /// Where the process's metrics are registered; `/metrics` shows all of it.
     pub metrics: prometheus::Registry,
     /// The commit that this binary was built from, for `/version`.
@@ -70,7 +64,6 @@ pub struct ServerConfig {
     /// Amends any object whose deletion begins, given the grace period that the request asks for.
     pub on_delete: Option<OnDelete>,
     /// A warning for clients that list pods as a table, as `kubectl get pods` does.
-    #[doc(hidden)]
     pub pod_table_hint: Option<&'static str>,
 }
 
@@ -86,8 +79,6 @@ impl Default for ServerConfig {
             access: Access::default(),
             flags: BTreeMap::new(),
             cluster: Settings::default(),
-            ipv6_pod_network: None,
-            ipv6_only: false,
             metrics: prometheus::Registry::new(),
             git_commit: String::new(),
             build_date: String::new(),

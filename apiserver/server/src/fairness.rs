@@ -27,13 +27,13 @@ use quorate_api::resource::Verb;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::flow_control::defaults::ADMINISTRATORS;
+use quorate_apiserver_storage::metrics::MetricsError;
 use quorate_apiserver_storage::reflector::Source;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use tokio::sync::oneshot;
 
 use crate::call::Call;
-use crate::metrics::MetricsError;
 use crate::respond;
 use cost::{Costs, Likeness, Stopwatch};
 use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};

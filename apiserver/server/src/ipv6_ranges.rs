@@ -6,9 +6,8 @@ use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_registry::pod_cidr::PodNetwork;
+use quorate_apiserver_registry::settings::Settings;
 use serde_json::{Value, json};
-
-use crate::config::ServerConfig;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Ipv6Ranges {
@@ -18,8 +17,9 @@ pub(crate) struct Ipv6Ranges {
 }
 
 impl Ipv6Ranges {
-    pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
-        Some(Self { ipv4: config.cluster.pod_network, ipv6: config.ipv6_pod_network?, is_only: config.ipv6_only })
+    pub(crate) fn of(cluster: &Settings) -> Option<Self> {
+        let families = cluster.pod_families;
+        Some(Self { ipv4: cluster.pod_network, ipv6: families.ipv6()?, is_only: families.ipv6_only().is_some() })
     }
 
     /// Whether an update may still set the Node's ranges.

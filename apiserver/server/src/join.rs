@@ -99,7 +99,7 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     let serving =
         pki.sign_node_server(&request.node, &request.serving_csr, settings.service_cidr, free).map_err(unsigned)?;
     let range = pod_cidr::reserve(server.storage(), &request.node).await?;
-    let range = Ipv6Ranges::of(server.settings()).map_or(range.into(), |ranges| ranges.first_of(range));
+    let range = Ipv6Ranges::of(settings).map_or(range.into(), |ranges| ranges.first_of(range));
     tracing::info!(node = request.node, by = call.identity.user, %range, "node joined");
     let answer = json!({
         "ca": pki.cluster().pem(),

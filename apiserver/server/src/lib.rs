@@ -33,7 +33,7 @@
 //! - A stream ends when its credentials or its rights do (`chain/revalidate.rs`, `tests/it/revocation.rs`).
 //! - No machine joins under the name of a node that is Ready (`join.rs`).
 //!
-//! Bounds: requests in flight and in queues in `fairness/rules.rs`; bodies [`call::MAX_BODY_BYTES`]; connections, streams
+//! Bounds: requests in flight and in queues in `fairness/rules.rs`; bodies [`quorate_api::codec::MAX_BODY_BYTES`]; connections, streams
 //! and timeouts in `serve.rs`; lists in `verb/list.rs`; conflicts in `verb/write/conflict_retry.rs`.
 
 mod admit;
@@ -43,10 +43,9 @@ pub mod backup;
 pub mod binding_guards;
 pub mod call;
 mod chain;
-mod compat;
 mod components;
 mod compress;
-mod config;
+pub mod config;
 pub mod convert_on_read;
 mod decode;
 mod discovery;

@@ -7,8 +7,7 @@ mod validation;
 use prometheus::{Encoder, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Registry, TextEncoder};
 use quorate_apiserver_outbound::Outbound;
 use quorate_apiserver_registry::custom::conversion::Converter;
-use quorate_apiserver_storage::metrics::Maker;
-pub use quorate_apiserver_storage::metrics::MetricsError;
+use quorate_apiserver_storage::metrics::{Maker, MetricsError};
 use quorate_env::Env;
 
 use crate::aggregate;

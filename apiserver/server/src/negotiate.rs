@@ -9,7 +9,7 @@ use quorate_api::name::Gvk;
 use quorate_api::resource::Resource;
 use quorate_api::schema;
 use quorate_api::status::{Details, Reason, Status};
-pub use quorate_apiserver_registry::table::MetaVersion;
+use quorate_apiserver_registry::table::MetaVersion;
 use serde_json::Value;
 
 use accept::{Alternative, alternatives};

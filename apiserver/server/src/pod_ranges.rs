@@ -19,7 +19,7 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method == Method::POST {
         // Nodes route the range away from wherever it was.
         crate::paths::require(call, &Attributes::resource(&call.identity, "*", "*", "*")).await?;
-        if server.settings().ipv6_pod_network.is_some() {
+        if server.settings().cluster.pod_families.ipv6().is_some() {
             return Err(Status::bad_request("ranges can be added only to a cluster without IPv6"));
         }
         let text = call.query.get("cidr");

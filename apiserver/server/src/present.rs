@@ -16,13 +16,14 @@ use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::convert::to_served;
 use quorate_apiserver_registry::json::push_json;
+use quorate_apiserver_registry::table::MetaVersion;
 use quorate_apiserver_registry::{Row, table};
 use quorate_apiserver_storage::stored::Without;
 use quorate_apiserver_storage::{Borrowed, Stored, stored_status};
 use quorate_raft_store::Revision;
 use serde_json::Value;
 
-use crate::negotiate::{Encoding, Form, MetaVersion, Output};
+use crate::negotiate::{Encoding, Form, Output};
 use crate::respond;
 pub(crate) use chunk::{Chunk, SHARED_BYTES};
 use shared::What;

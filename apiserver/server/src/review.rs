@@ -12,7 +12,7 @@ use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::identity::user_info;
 use quorate_apiserver_registry::Row;
-pub use quorate_apiserver_registry::review::Question;
+use quorate_apiserver_registry::review::Question;
 use serde_json::{Value, json};
 
 use crate::call::Call;

@@ -48,7 +48,7 @@ use footprint::Footprint;
 use shares::{Place, Shares};
 use slots::{Slot, Slots};
 
-/// The default of [`crate::server::ServerConfig::max_connections`].
+/// The default of [`crate::config::ServerConfig::max_connections`].
 pub const MAX_CONNECTIONS: u32 = 32_768;
 /// Connections that wait to be accepted. Beyond it the kernel drops them, and their clients try again only after a second.
 const BACKLOG: i32 = 1024;

@@ -1,6 +1,5 @@
 //! The API server as a value: what its parts share, and how callers reach it.
 
-use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +23,7 @@ use quorate_apiserver_registry::custom::catalog::Definitions;
 use quorate_apiserver_registry::custom::conversion::Converter;
 use quorate_apiserver_storage::fence::{Fence, FenceError};
 use quorate_apiserver_storage::key_lock::KeyLocks;
+use quorate_apiserver_storage::metrics::MetricsError;
 use quorate_apiserver_storage::namespaces::Namespaces;
 use quorate_apiserver_storage::pods_by_node::PodsByNode;
 use quorate_apiserver_storage::reflector::Source;
@@ -38,13 +38,11 @@ use crate::audit::{self, Auditor};
 use crate::binding_guards::BindingGuards;
 use crate::chain;
 use crate::chain::slow::SlowRequests;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{Config, Options};
-pub use crate::config::ServerConfig;
+use crate::config::ServerConfig;
 use crate::fairness::Fairness;
 use crate::inprocess::InProcess;
 use crate::memory::Budget;
-use crate::metrics::{Metrics, MetricsError};
+use crate::metrics::Metrics;
 use crate::mount::Mount;
 use crate::node_feed::NodeFeeds;
 use crate::openapi::Documents;
@@ -87,7 +85,6 @@ pub struct Server(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     config: ServerConfig,
-    converted: OnceLock<Box<dyn Any + Send + Sync>>,
     binding_guards: BindingGuards,
     env: Env,
     /// What is done for one client: a panic there is that client's alone.
@@ -172,7 +169,6 @@ impl Server {
             nodes: Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?
                 .with_peers(&outbound, config.pki.as_ref())?,
             config,
-            converted: OnceLock::new(),
             storage,
             namespaces,
             definitions,
@@ -341,11 +337,6 @@ impl Server {
 
     pub fn settings(&self) -> &ServerConfig {
         &self.0.config
-    }
-
-    /// Keeps the settings in a released form, which is handed out by reference.
-    pub(crate) fn converted(&self) -> &OnceLock<Box<dyn Any + Send + Sync>> {
-        &self.0.converted
     }
 
     pub(crate) fn binding_guards(&self) -> &BindingGuards {

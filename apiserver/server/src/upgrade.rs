@@ -16,7 +16,6 @@ use crate::respond;
 pub const PATH: &str = "/quorate/v1/upgrade";
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Request {
     /// The node that has sent a GET. `None` for a POST, which only a user with all rights may send.
     pub node: Option<String>,

@@ -6,13 +6,14 @@ use quorate_api::object::Object;
 use quorate_api::schema;
 use quorate_api::status::Status;
 use quorate_apiserver_registry::json::push_json;
+use quorate_apiserver_registry::table::MetaVersion;
 use quorate_apiserver_registry::table::{self, Include};
 use quorate_apiserver_storage::{Borrowed, StoredError};
 use quorate_raft_store::{Change, Event, KeyValue, Revision};
 use serde_json::{Value, json};
 
 use crate::metrics::Metrics;
-use crate::negotiate::{Encoding, Form, MetaVersion};
+use crate::negotiate::{Encoding, Form};
 use crate::present::{Chunk, Place, Presenter, SHARED_BYTES, reencoded};
 use crate::verb::selection::Selection;
 

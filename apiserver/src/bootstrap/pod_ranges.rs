@@ -48,7 +48,7 @@ async fn assign(server: &Server, client: &Client, is_recorded: &mut bool) -> Res
         let range = match waiting::offer(server.storage(), &node).await? {
             Offer::Free(range) => range.to_string(),
             Offer::Exhausted => break,
-            _not_waiting => continue,
+            Offer::NotWaiting => continue,
         };
         let place = Place::of(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node}}))?;
         match client.merge(&place.path(), &json!({"spec": {"podCIDR": range, "podCIDRs": [range]}})).await {

@@ -16,7 +16,6 @@ pub mod continuation;
 pub mod fence;
 pub mod key;
 pub mod key_lock;
-#[doc(hidden)]
 pub mod keyed_semaphore;
 pub mod metrics;
 pub mod namespaces;

@@ -240,7 +240,6 @@ impl<B: Deref<Target = [u8]>> Version<B> {
     }
 
     /// The JSON behind `metadata`, from the comma or brace that follows it.
-    #[doc(hidden)]
     pub fn behind_metadata(&self) -> &[u8] {
         &self.body()[self.metadata.1..]
     }
@@ -317,7 +316,6 @@ impl<B: Deref<Target = [u8]>> Version<B> {
     }
 
     /// The same, with its managers left as JSON.
-    #[doc(hidden)]
     pub fn object_with_encoded_managers(&self) -> Result<Object, StoredError> {
         let Some((before, managers, behind)) = self.split_at_managers() else { return self.object() };
         let value = serde_json::from_str(&[before, behind].concat()).map_err(|error| self.damaged(&error))?;

@@ -8,7 +8,7 @@ use http::{Method, Request, Response};
 use http_body_util::Empty;
 use quorate_apiserver::Identity;
 use quorate_apiserver::body::Body;
-use quorate_apiserver::bootstrap::Settings;
+use quorate_apiserver::registry::settings::Settings;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 

@@ -8,6 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_apiserver::registry::settings::PodFamilies;
 use quorate_apiserver::{Server, ServerConfig, founding, pod_cidr};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
@@ -84,7 +85,7 @@ async fn a_directory_of_level_7_opens_whole() {
 
 fn ipv6_only() -> ServerConfig {
     configured(|config| {
-        (config.ipv6_pod_network, config.ipv6_only) = ("fd00:10:244::/56".parse().ok(), true);
+        config.cluster.pod_families = PodFamilies::Ipv6Only("fd00:10:244::/56".parse().unwrap());
         config.cluster.pod_network.cidr = "240.0.0.0/16".parse().unwrap();
         config.cluster.service_cidr = "fd00:10:96::/112".parse().unwrap();
         config.cluster.cluster_dns = "fd00:10:96::a".parse().unwrap();
@@ -94,7 +95,7 @@ fn ipv6_only() -> ServerConfig {
 
 async fn expect_ipv6_only(world: &World) {
     let storage = world.server.storage();
-    assert_eq!(founding::ipv6_only(storage).await.unwrap(), ipv6_only().ipv6_pod_network);
+    assert_eq!(founding::ipv6_only(storage).await.unwrap(), ipv6_only().cluster.pod_families.ipv6());
     assert_eq!(founding::cluster_domain(storage).await.unwrap().as_deref(), Some("corp.example"));
     founding::check(storage, &ipv6_only().cluster, None).await.unwrap();
     assert_eq!(world.get("/api/v1/nodes/n0").await.field("/spec/podCIDRs"), json!(["fd00:10:244::/64"]));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use quorate_apiserver::Identity;
-use quorate_apiserver::bootstrap::Settings;
+use quorate_apiserver::registry::settings::Settings;
 use serde_json::{Value, json};
 
 use crate::identity::{Rooted, join_request, rooted_in};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Response;
 use quorate_apiserver::body::Body;
-use quorate_apiserver::outbound::Client;
+use quorate_apiserver::outbound::{Client, Credentials};
 use serde_json::json;
 
 use crate::remote::{Asked, Remote};
@@ -21,8 +21,8 @@ async fn each_way_to_name_a_server_leads_there_over_one_connection() {
     let (world, remote, dir) = (World::new().await, Remote::json(Asked::json).await, tempfile::tempdir().unwrap());
     let outbound = world.server.outbound();
     for (client, uri, token) in [
-        (outbound.webhook(&remote.client_config("/url")), "/url?a=1", None),
-        (outbound.webhook(&remote.as_service(&world).await), "/?a=1", None),
+        (outbound.webhook(&remote.client_config("/url"), &Credentials::default()), "/url?a=1", None),
+        (outbound.webhook(&remote.as_service(&world).await, &Credentials::default()), "/?a=1", None),
         (outbound.kubeconfig(&remote.kubeconfig(dir.path(), "/file?b")), "/file?b&a=1", Some("Bearer secret")),
     ] {
         let client = client.unwrap();
@@ -63,7 +63,7 @@ async fn what_is_slow_huge_or_absent_is_told() {
         Response::builder().status(500).body(Body::full("out of order\n")).unwrap()
     })
     .await;
-    let client = |config| world.server.outbound().webhook(&config).unwrap();
+    let client = |config| world.server.outbound().webhook(&config, &Credentials::default()).unwrap();
     let late = client(remote.client_config("/slow")).get(Duration::from_millis(50)).await.unwrap_err();
     assert_eq!(late.to_string(), format!("Get {:?}: context deadline exceeded", remote.url("/slow")));
     assert_eq!(fault(client(remote.client_config("/")).bounded(5)).await, "the response is larger than 5 bytes");
@@ -88,7 +88,7 @@ async fn a_busy_server_is_asked_again_if_it_names_a_time_within_the_limit() {
             Response::builder().status(code).header("retry-after", after).body(Body::empty()).unwrap()
         };
         let remote = Remote::start(answer).await;
-        let client = world.server.outbound().webhook(&remote.client_config("/")).unwrap();
+        let client = world.server.outbound().webhook(&remote.client_config("/"), &Credentials::default()).unwrap();
         let reply = client.post("", "{}".into(), LIMIT).await.unwrap();
         assert_eq!((reply.code.as_u16(), remote.asked().len()), (code, posts));
     }
@@ -97,7 +97,8 @@ async fn a_busy_server_is_asked_again_if_it_names_a_time_within_the_limit() {
 #[tokio::test]
 async fn the_bound_on_an_answer_grows_with_its_question() {
     let (world, remote) = (World::new().await, Remote::json(|_| "x".repeat(40).into()).await);
-    let client = world.server.outbound().webhook(&remote.client_config("/")).unwrap().bounded(5);
+    let client =
+        world.server.outbound().webhook(&remote.client_config("/"), &Credentials::default()).unwrap().bounded(5);
     assert_eq!(client.post("", "[1]".into(), LIMIT).await.unwrap().body.len(), 42);
     let refused = client.post("", "[]".into(), LIMIT).await.unwrap_err();
     assert_eq!(refused.fault.to_string(), "the response is larger than 32 bytes");

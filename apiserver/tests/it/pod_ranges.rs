@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_apiserver::pod_cidr;
+use quorate_apiserver::registry::settings::PodFamilies;
 use quorate_apiserver::storage::key;
 use quorate_raft_store::{Numbering, Op, Transaction};
 use serde_json::{Value, json};
@@ -108,11 +109,14 @@ async fn a_node_without_a_range_gets_one_that_is_added_or_freed() {
 
 #[tokio::test(start_paused = true)]
 async fn an_update_gives_a_node_its_own_ipv6_range_and_no_other() {
-    for (is_only, ranges) in [(false, json!(["10.244.1.0/24", "fd00:0:0:1::/64"])), (true, json!(["fd00:0:0:1::/64"]))]
-    {
+    let ipv6 = "fd00::/56".parse().unwrap();
+    for (families, ranges) in [
+        (PodFamilies::DualStack(ipv6), json!(["10.244.1.0/24", "fd00:0:0:1::/64"])),
+        (PodFamilies::Ipv6Only(ipv6), json!(["fd00:0:0:1::/64"])),
+    ] {
         let world = World::bootstrapped(configured(|config| {
             config.cluster.pod_network.cidr = "10.244.0.0/23".parse().unwrap();
-            (config.ipv6_pod_network, config.ipv6_only) = ("fd00::/56".parse().ok(), is_only);
+            config.cluster.pod_families = families;
         }))
         .await;
         for name in ["first", "second", "late"] {

@@ -6,9 +6,9 @@ use http::{Method, Request, Response};
 use http_body_util::BodyExt;
 use quorate_apiserver::Identity;
 use quorate_apiserver::body::{Body, no_body};
-use quorate_apiserver::bootstrap::Settings;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver::join::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
+use quorate_apiserver::registry::settings::Settings;
 use serde_json::{Value, json};
 
 use crate::identity::{Rooted, rooted_in};

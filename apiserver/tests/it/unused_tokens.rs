@@ -1,6 +1,6 @@
 //! The cleaner of token Secrets, over two years.
 
-use quorate_apiserver::authenticate::legacy::cleaner;
+use quorate_apiserver::legacy_tokens::cleaner;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 

@@ -35,6 +35,7 @@ pub(crate) struct Call {
 }
 
 impl Cluster {
+    #[expect(clippy::field_reassign_with_default, reason = "`run COMMIT` builds this where a literal is not allowed")]
     pub(crate) async fn start() -> Result<Self> {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse()?, SEED);
         let scope = Scope::root("cost");

@@ -1,13 +1,11 @@
 //! What each kind of request costs, in counts that repeat from run to run: `make cost`.
 //!
-//! Internal: a program of the project's own measurements.
-//!
 //! An API server and a store of one member run on one thread, with a simulated disk, a paused clock and seeded randomness.
 //! So the counts cover the filter chain, the verb, Raft and apply, and leave out TLS, HTTP/2, authentication, logging and
 //! RocksDB; the reads and bytes written say how much the last one is asked for. This program prints allocations, reads and
 //! bytes, and `run` adds the instructions by running it under callgrind.
 //!
-//! It knows only released items and the simulated disk's counters, so that `run` can build it against an earlier commit.
+//! It names only items that the baseline's commit has too, and the simulated disk's counters, so that `run` can build it there.
 //! Start at `operations.rs`.
 //!
 //! Flow: `cluster` starts → each operation warms up → `meter` counts its repetitions → one line for each.

@@ -28,7 +28,6 @@ use crate::history::{Cluster, History};
 const REPORTED_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Check {
     /// Reads and lists show a committed state no older than their request, and acknowledged writes happen once.
     Linearizable,
@@ -82,7 +81,6 @@ pub enum Check {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Violation {
     pub check: Check,
     pub counterexample: String,

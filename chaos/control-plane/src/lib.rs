@@ -57,7 +57,6 @@ const CONVERGED_POLLS: u32 = 3;
 
 /// One run and what it showed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Run {
     pub history: History,
     pub violations: Vec<Violation>,

@@ -140,8 +140,10 @@ impl Member {
             ..Config::in_memory(&self.host)
         };
         let store = Store::open(config, env.clone(), scope.child("store")).await?;
-        let mut config = ServerConfig::default();
-        config.on_delete = (self.cluster == HUB).then_some(deletion::note_options);
+        let config = ServerConfig {
+            on_delete: (self.cluster == HUB).then_some(deletion::note_options),
+            ..ServerConfig::default()
+        };
         let server = Server::start(config, store.clone(), env, scope.child("api"))?;
         if self.cluster == HUB {
             server.set_start_check(HUB, Some("not finished".to_owned()));

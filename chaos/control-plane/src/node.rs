@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_apiserver::Identity;
-use quorate_apiserver::bootstrap::Settings;
+use quorate_apiserver::registry::settings::Settings;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
 use quorate_node::eviction::Thresholds;

@@ -72,7 +72,6 @@ const PARTIAL_HOLD: Duration = Duration::from_secs(7);
 pub(crate) const SETTLE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Plan {
     pub seed: u64,
     pub workloads: BTreeSet<Workload>,
@@ -83,7 +82,6 @@ pub struct Plan {
 
 /// What users do. A seed has about half of those of a single cluster, or two of those of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Workload {
     /// Reads and writes of ConfigMaps through each member.
     Registers,
@@ -121,7 +119,6 @@ pub enum Workload {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum FaultKind {
     KillMember,
     /// A graceful shutdown, as in a rolling restart.

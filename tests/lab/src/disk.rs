@@ -1,6 +1,5 @@
 //! A file system of its own for each member, in an image, so that it can be full and lose power without the machine's.
 
-#[doc(hidden)]
 pub mod power;
 
 use std::fs::File;
@@ -48,7 +47,6 @@ impl Disk {
     }
 
     /// An empty file system, mounted at `folder`.
-    #[doc(hidden)]
     pub fn create_at(image: PathBuf, folder: PathBuf, bytes: u64) -> Result<Self> {
         let disk = Self { image, folder };
         File::create(&disk.image)?.set_len(bytes)?;

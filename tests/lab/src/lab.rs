@@ -24,7 +24,6 @@ use crate::process::run_words;
 use crate::router::{self, Router};
 
 const NAMESPACE_PREFIX: &str = "quorate-";
-#[doc(hidden)]
 pub const DIRECTORY_PREFIX: &str = "quorate-lab-";
 /// The bridge that joins all places.
 pub const FABRIC: &str = "fabric0";

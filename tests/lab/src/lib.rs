@@ -22,12 +22,9 @@ pub mod interrupt;
 pub mod lab;
 mod mounts;
 mod node_paths;
-#[doc(hidden)]
 pub mod partial;
 pub mod port;
 pub mod process;
 pub mod programs;
 pub mod router;
 pub mod small_disk;
-
-pub use quorate_env::answer;

@@ -37,7 +37,6 @@ impl Process {
     }
 
     /// As [`Process::spawn`], but the output passes through a pipe that a fault can stall.
-    #[doc(hidden)]
     pub fn spawn_piped(name: &str, directory: &Path, command: Command) -> Result<Self> {
         Self::start(name, directory, command, true)
     }

@@ -35,7 +35,6 @@ pub type Link = (Ipv4Addr, Ipv4Addr);
 
 /// What happens to packets on some links, in addition to their usual delay.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Impairment {
     pub links: BTreeSet<Link>,
     pub delay: Duration,
@@ -44,13 +43,11 @@ pub struct Impairment {
     /// The share of packets that is dropped; 1 cuts the links.
     pub loss: f64,
     /// Only packets from or to these ports; all if there are none.
-    #[doc(hidden)]
     pub ports: Vec<u16>,
 }
 
 /// The packets that an [`Impairment`] has met.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hits {
     pub packets: u64,
     pub dropped: u64,

@@ -162,7 +162,7 @@ impl Hook {
             Phase::Mutating => &admission.settings.plugins.shown_to_mutating,
             Phase::Validating => &admission.settings.plugins.shown_to_validating,
         };
-        let connect = || Ok(admission.outbound.webhook_as(&self.client_config, credentials)?.bounded(MAX_REPLY_BYTES));
+        let connect = || Ok(admission.outbound.webhook(&self.client_config, credentials)?.bounded(MAX_REPLY_BYTES));
         let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
         let (begun, before) = (clock.now(), request.context.progress.waited.lock().unwrap_or_default());
         let (breaker, timeout, left) = self.limits(request, before);

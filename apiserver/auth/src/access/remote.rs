@@ -68,7 +68,6 @@ impl Remote {
     }
 
     /// [`Self::ask`] within the tenant's share of the calls.
-    #[doc(hidden)]
     pub async fn ask_for(&self, tenant: &str, review: String) -> Result<Value, String> {
         let asking = async {
             let _share = self.tenant_shares.acquire(tenant).await;

@@ -60,14 +60,12 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
 
 impl Nodes {
     /// Also uses the tunnels that other members hold.
-    #[doc(hidden)]
     pub fn with_peers(self, outbound: &Outbound, pki: Option<&Arc<Pki>>) -> Result<Self, PkiError> {
         let peers = pki.map(|pki| Peers::new(outbound, pki)).transpose()?;
         Ok(Self { peers, ..self })
     }
 
     /// Holds the tunnel of an authenticated node until it ends or `interrupted` resolves.
-    #[doc(hidden)]
     pub fn accept_tunnel(&self, node: String, connection: OnUpgrade, interrupted: BoxFuture<'static, ()>) {
         let this = self.clone();
         self.scope.spawn_until_cancelled("reverse-tunnel", async move {
@@ -110,7 +108,6 @@ impl Nodes {
     }
 
     /// Joins another member's connection with a new stream of the node's tunnel, in the background.
-    #[doc(hidden)]
     pub async fn relay_tunnel(&self, user: &str, node: &str, member: OnUpgrade) -> Result<(), BoxError> {
         let slot = self.slot(user, None)?;
         let stream = self.open_stream(node).await?;

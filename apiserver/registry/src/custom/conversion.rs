@@ -11,7 +11,7 @@ use quorate_api::object::Object;
 use quorate_api::quote::quote;
 use quorate_api::status::{Status, without_reason};
 use quorate_api::validate;
-use quorate_apiserver_outbound::{Client, ConfigError, Outbound};
+use quorate_apiserver_outbound::{Client, ConfigError, Credentials, Outbound};
 use quorate_env::Env;
 use serde_json::{Value, json};
 
@@ -130,7 +130,7 @@ impl Webhook {
     }
 
     async fn call(&self, converter: &Converter, review: String) -> Result<Value, String> {
-        let client = self.client.get_or_init(|| converter.outbound.webhook(&self.config));
+        let client = self.client.get_or_init(|| converter.outbound.webhook(&self.config, &Credentials::default()));
         let client = client.as_ref().map_err(ToString::to_string)?;
         let query = format!("timeout={}s", CALL_LIMIT.as_secs());
         let reply = client.post(&query, review.into(), CALL_LIMIT).await.map_err(|error| error.to_string())?;

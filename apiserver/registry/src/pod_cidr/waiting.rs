@@ -37,7 +37,6 @@ pub async fn nodes(storage: &Storage) -> Result<Vec<String>, Status> {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Offer {
     /// Not reserved: the update of the Node takes it, or is refused.
     Free(Ipv4Net),

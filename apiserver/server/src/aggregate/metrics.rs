@@ -1,10 +1,9 @@
 //! `aggregator_*`.
 
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Registry};
-use quorate_apiserver_storage::metrics::Maker;
+use quorate_apiserver_storage::metrics::{Maker, MetricsError};
 
 use super::ApiService;
-use crate::metrics::MetricsError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {

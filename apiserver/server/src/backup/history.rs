@@ -39,10 +39,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const ANY: &str = "*";
 const VOLUMES: &str = "persistentvolumes";
 /// What the stored form of an object contains once its deletion has begun.
-#[doc(hidden)]
 pub const DELETION_MARKER: &str = r#""deletionTimestamp":""#;
 /// The option of a create that keeps the status of a custom resource, so that its operator never sees it without one.
-#[doc(hidden)]
 pub const RESTORE_STATUS: &str = "restoreStatus";
 /// Answers that are being made or sent. Each can take hundreds of megabytes.
 const ANSWERS_MAX: usize = 2;
@@ -51,7 +49,6 @@ const ANSWER_LIMIT: Duration = Duration::from_hours(1);
 
 /// What the backups are asked.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Question {
     /// Keys of the store, in which `*` stands for anything between two slashes.
     pub patterns: Vec<String>,
@@ -59,7 +56,6 @@ pub struct Question {
     /// The changes after `time` are wanted too.
     pub with_changes: bool,
     /// If set, a summary of the changes is enough, without the keys of these patterns.
-    #[doc(hidden)]
     pub summary_except: Option<Vec<String>>,
 }
 

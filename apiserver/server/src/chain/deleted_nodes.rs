@@ -79,7 +79,7 @@ pub(super) async fn refuse(call: &mut Call) -> Result<(), Status> {
         Validity::Valid => return Ok(()),
         Validity::Registration if is_for_registration(call, node) => return Ok(()),
         Validity::Registration => "its agent must register it again first",
-        _ => "join it with a new token",
+        Validity::Revoked => "join it with a new token",
     };
     let why = format!("node {node:?} was deleted after its certificate was issued; {next_step}");
     Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why))

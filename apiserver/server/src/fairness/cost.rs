@@ -104,7 +104,8 @@ impl Costs {
     }
 
     pub(super) fn expected(&self, likeness: Likeness, body_bytes: usize) -> Duration {
-        let body = Duration::from_nanos(body_bytes.min(crate::call::MAX_BODY_BYTES) as u64 * BODY_NANOS_PER_BYTE);
+        let body =
+            Duration::from_nanos(body_bytes.min(quorate_api::codec::MAX_BODY_BYTES) as u64 * BODY_NANOS_PER_BYTE);
         Duration::from_micros(self.micros(likeness)).max(body).max(LEAST)
     }
 

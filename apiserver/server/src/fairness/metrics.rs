@@ -7,10 +7,9 @@ use std::time::Duration;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
-use quorate_apiserver_storage::metrics::Maker;
+use quorate_apiserver_storage::metrics::{Maker, MetricsError};
 
 use super::dispatcher::{Limits, Shed};
-use crate::metrics::MetricsError;
 
 const LEVEL: &str = "priority_level";
 const SCHEMA: &str = "flow_schema";

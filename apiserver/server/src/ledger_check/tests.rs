@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
-use crate::server::ServerConfig;
+use crate::config::ServerConfig;
 
 const PODS: &str = "/api/v1/namespaces/a/pods";
 

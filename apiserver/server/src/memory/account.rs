@@ -130,7 +130,7 @@ impl Account {
 
     /// Waits until the account covers a body of the length that it announces, or of `received` bytes.
     pub(crate) async fn cover_body(&self, headers: &HeaderMap, received: usize) -> Result<(), Status> {
-        let bytes = announced(headers).unwrap_or(0).clamp(received, received.max(crate::call::MAX_BODY_BYTES));
+        let bytes = announced(headers).unwrap_or(0).clamp(received, received.max(quorate_api::codec::MAX_BODY_BYTES));
         let missing = {
             let state = self.0.state.lock();
             (state.base + bytes).saturating_sub(state.buffers.bytes())

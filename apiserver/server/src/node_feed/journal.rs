@@ -24,7 +24,7 @@ const REPLAYED_BYTES: usize = 64 << 10;
 pub(super) struct Cursor(Wrapping<u128>);
 
 impl Cursor {
-    /// Two numbers, which members of earlier releases accept too.
+    /// Two decimal numbers: the upper and the lower half.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (high, low) = text.split_once('.')?;
         let half = |digits: &str| digits.parse::<u64>().ok().map(u128::from);

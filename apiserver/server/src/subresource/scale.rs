@@ -19,6 +19,7 @@ use quorate_apiserver_registry::custom::ScalePaths;
 use quorate_apiserver_registry::display::{AGE, NAME, age, integer, number_at, text_at};
 use quorate_apiserver_registry::json::push_json;
 use quorate_apiserver_registry::strategy::Column;
+use quorate_apiserver_registry::table::MetaVersion;
 use quorate_apiserver_registry::table::{self, Include};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::Consistency;
@@ -26,7 +27,7 @@ use serde_json::{Map, Value, json};
 
 use crate::call::Call;
 use crate::decode;
-use crate::negotiate::{Form, MetaVersion, Output};
+use crate::negotiate::{Form, Output};
 use crate::present::encoded;
 use crate::verb::apply::{Configuration, is_apply, set_managers};
 use crate::verb::options::WriteOptions;

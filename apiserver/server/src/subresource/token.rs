@@ -16,7 +16,7 @@ use quorate_apiserver_admission::warnings::Warnings;
 use quorate_apiserver_auth::access::ServiceAccounts;
 use quorate_apiserver_auth::authenticate::jwt::{self, Bound, Reference};
 use quorate_apiserver_outbound::body::Body;
-use quorate_apiserver_pki::TokenKey;
+use quorate_apiserver_pki::keys::SigningKey;
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_registry::defaulting::{default_value, ensure};
 use quorate_apiserver_registry::rules::{At, Errors};
@@ -91,7 +91,7 @@ fn with_manager(call: &Call, mut request: Object) -> Result<Object, Status> {
 /// What is needed to issue a token.
 #[derive(Debug)]
 pub(crate) struct Issuer<'a> {
-    key: &'a TokenKey,
+    key: &'a SigningKey,
     settings: &'a ServiceAccounts,
     /// Of this API.
     audiences: &'a [String],

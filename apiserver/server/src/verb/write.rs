@@ -505,7 +505,7 @@ impl<'a> Writer<'a> {
 
     fn drop_gated(&self, new: &mut Object, old: Option<&Object>) {
         let server = &self.call.server;
-        let warnings = gated::drop_reporting(&self.row.resource.storage, new, old, server.settings().pod_groups);
+        let warnings = gated::drop_fields(&self.row.resource.storage, new, old, server.settings().pod_groups);
         if server.warns_of_unsupported() {
             self.warn(warnings);
         }
@@ -538,7 +538,7 @@ impl<'a> Writer<'a> {
             return Ok(guards);
         }
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };
-        let ranges = Ipv6Ranges::of(self.call.server.settings())
+        let ranges = Ipv6Ranges::of(&self.call.server.settings().cluster)
             .filter(|_| self.row.is("", "nodes") && old.is_none_or(Ipv6Ranges::is_open));
         if let Some((node, ranges)) = new.as_deref_mut().zip(ranges) {
             ranges.before_reserving(node)?;

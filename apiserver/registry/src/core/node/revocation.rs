@@ -35,7 +35,6 @@ const NEVER: i64 = 0;
 
 /// What a node's certificate may be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Validity {
     Valid,
     /// Only to register the deleted Node again.
