@@ -3,6 +3,7 @@
 import http.client
 import http.server
 import json
+import os
 import re
 import ssl
 import subprocess
@@ -45,14 +46,19 @@ def start_server(weed: str) -> subprocess.Popen[bytes]:
     flags += ["-volume.max=200", "-filer", "-s3", f"-s3.domainName={DOMAIN}", "-s3.config=/proc/self/cwd/s3.json"]
     # It puts sockets into /tmp, so it gets one of its own.
     apart = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /tmp && exec "$@"', "sh"]
+    # By default a new bucket gets seven volumes, and uploads hang for 15 s while a fresh server creates them.
+    variables = os.environ | {"WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
     with open("weed.log", "w") as log:
-        return subprocess.Popen([*apart, weed, "server", *flags], stdout=log, stderr=log)
+        return subprocess.Popen([*apart, weed, "server", *flags], stdout=log, stderr=log, env=variables)
 
 
 class Proxy:
     def __init__(self) -> None:
         self.heal()
         self.requests: list[tuple[str, str]] = []
+
+    def listen(self) -> "Proxy":
+        """Writes its certificate to s3.crt in the current folder."""
         subject = ["-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key"]
         subprocess.run(["openssl", "req", "-x509", *key, *subject, "-out", "s3.crt"], check=True, capture_output=True)
@@ -64,6 +70,7 @@ class Proxy:
             if port == TLS_PORT:
                 server.socket = tls.wrap_socket(server.socket, server_side=True)
             threading.Thread(target=server.serve_forever, daemon=True).start()
+        return self
 
     def heal(self) -> None:
         self.fault: Fault = lambda _method, _path: None

@@ -1,6 +1,5 @@
-"""`cases.py QUORATE WEED [CASE...]`, in network, mount and PID namespaces of its own."""
+"""`cases.py QUORATE WEED [CASE...]`, as root, with absolute paths."""
 
-import base64
 import contextlib
 import http.client
 import itertools
@@ -13,8 +12,6 @@ import signal
 import socket
 import statistics
 import subprocess
-import sys
-import tempfile
 import threading
 import time
 from datetime import UTC, datetime
@@ -23,135 +20,89 @@ from pathlib import Path
 from typing import Any
 
 import bucket
-from harness.api import client_tls, send
-from harness.commands import attempt, run, spawn
-from harness.namespaces import loopback_up
-from harness.waiting import Waiter
+from harness.commands import run, spawn
+from rig import (
+    CHOSEN,
+    ENDPOINT,
+    KEY,
+    MAPS,
+    QUORATE,
+    S3,
+    SECRETS,
+    Member,
+    credentials,
+    new_key,
+    nodes,
+    now,
+    private,
+    proxy,
+    refused,
+    restored_names,
+    run_cases,
+    said,
+    until,
+    up,
+)
 
-QUORATE, WEED, *CHOSEN = sys.argv[1:]
-DEADLINE = 180
-MAPS, SECRETS = "/api/v1/namespaces/default/configmaps", "/api/v1/namespaces/default/secrets"
 NODES, NAMESPACES = "/api/v1/nodes", "/api/v1/namespaces"
 MARK = "q7Zk3xPv9WbY"
-ENDPOINT = f"--s3-endpoint=http://127.0.0.1:{bucket.PROXY_PORT}"
-S3 = [ENDPOINT, "--s3-credentials-file=credentials"]
-KEY = "--recovery-key-file=key"
 # The acknowledged writes of so many seconds may be lost.
 LOSS_LIMIT = 2
-members: list["Member"] = []
-nodes: list[subprocess.Popen[bytes]] = []
-
-said = partial(run, QUORATE)
-until = Waiter(DEADLINE, tolerate=(OSError, http.client.HTTPException))
 
 
-def refused(wanted: str, *words: str) -> str:
-    done = attempt(QUORATE, *words, timeout=DEADLINE)
-    assert done.returncode != 0 and wanted in done.stderr, f"{words}: {done.stdout}{done.stderr}"
-    assert bucket.SECRET not in done.stderr
-    return done.stderr
+def initial(base: int) -> str:
+    return "--initial-members=" + ",".join(f"m{own}=127.0.0.1:{base + own}" for own in range(3))
 
 
-def private(name: str, text: str) -> None:
-    Path(f"{name}.new").write_text(text)
-    os.chmod(f"{name}.new", 0o600)
-    os.rename(f"{name}.new", name)
+def start_one_of_three(number: int, url: str, *flags: str) -> Member:
+    own = [f"--name=m{number}", f"--data-dir=old{number}", f"--listen-peer=127.0.0.1:{2380 + number}", initial(2380)]
+    shared = ["--pki-dir=pki", f"--backup-url={url}", KEY, *S3, *flags]
+    return Member(6443 + number, "server", *own, *shared, *(["--kubeconfig=kc"] if number == 0 else []))
 
 
-def credentials(secret: str = bucket.SECRET) -> None:
-    private("credentials", f"[default]\naws_access_key_id = {bucket.KEY}\naws_secret_access_key = {secret}\n")
+def restore_three(url: str) -> list[Member]:
+    for number in range(3):
+        told = said("snapshot", "restore", url, KEY, *S3, f"--name=m{number}", f"--data-dir=new{number}", initial(2480))
+        assert f"quorate server --config {os.getcwd()}/new{number}/restored.yaml" in told, told
+    return [member.ready() for member in [Member(6543 + own, "server", f"--config=new{own}/restored.yaml") for own in range(3)]]
 
 
-def new_key() -> str:
-    return base64.b64encode(os.urandom(32)).decode() + "\n"
+def contents_of(member: Member) -> list[Any]:
+    """Without resource versions, which a restore raises."""
+    items = [item for path in (MAPS, SECRETS, NAMESPACES) for item in member.insist("GET", path)["items"]]
+    for item in items:
+        del item["metadata"]["resourceVersion"]
+    return items
 
 
-def now() -> str:
-    return datetime.now(UTC).isoformat()
+def total_loss() -> None:
+    """The short form of `disaster`: three idle members are destroyed, and return with the snapshot's objects and the log's."""
+    url = "s3://test/loss"
+    said("pki", "create", "--dir=pki")
+    started = [start_one_of_three(number, url, "--without=scheduler,controllers") for number in range(3)]
+    old = [member.ready() for member in started]
+    until("a snapshot", lambda: old[0].report().get("restorableTo"))
 
+    for path, name in ((SECRETS, "secret"), (MAPS, "changed"), (MAPS, "deleted")):
+        old[1].insist("POST", path, {"metadata": {"name": name}, "data": {"k": MARK}})
+    old[2].insist("PUT", f"{MAPS}/changed", {"metadata": {"name": "changed"}, "data": {"k": "second"}})
+    old[2].insist("DELETE", f"{MAPS}/deleted")
+    before = contents_of(old[0])
+    assert [item["data"]["k"] for item in before if "data" in item] == ["second", MARK], before
 
-class Member:
-    """By default its clients use the kubeconfig that the case's first member wrote."""
+    # The bucket's time advances only with writes. This one is not compared, so it may be lost.
+    written = datetime.now(UTC)
+    old[0].insist("POST", f"{NAMESPACES}/kube-system/configmaps", {"metadata": {"name": "later"}})
+    until("the upload", lambda: old[0].is_restorable_past(written))
+    for member in old:
+        member.kill()
+    for path in ("old0", "old1", "old2", "pki"):
+        shutil.rmtree(path)
 
-    def __init__(self, port: int, *words: str, kubeconfig: str = "kc", binary: str = QUORATE) -> None:
-        self.kubeconfig = kubeconfig
-        self.port, self.local = port, threading.local()
-        with open("log", "a") as log:
-            self.process = subprocess.Popen([binary, *words, f"--listen=127.0.0.1:{port}"], stderr=log)
-        members.append(self)
-
-    def call(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
-        try:
-            if not hasattr(self.local, "connection"):
-                tls = client_tls(Path(self.kubeconfig).read_text(), strict=False)
-                self.local.connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=tls, timeout=30)
-            response = send(self.local.connection, method, path, body, check=False)
-            text = response.read().decode()
-        except (OSError, http.client.HTTPException):
-            vars(self.local).clear()
-            raise
-        return response.status, json.loads(text) if text.startswith("{") else text
-
-    def ready(self) -> "Member":
-        def is_ready() -> bool:
-            assert self.process.poll() is None, "the member has exited"
-            return self.call("GET", "/readyz")[0] == 200
-
-        until("readiness", is_ready)
-        return self
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def create(self, name: str, data: str = "") -> None:
-        status, answer = self.call("POST", MAPS, {"metadata": {"name": name}, "data": {"k": data}})
-        assert status == 201, answer
-
-    def post(self, path: str, name: str, **fields: Any) -> None:
-        status, answer = self.call("POST", path, {"metadata": {"name": name}} | fields)
-        assert status == 201, answer
-
-    def items(self, path: str) -> dict[str, Any]:
-        return {item["metadata"]["name"]: item for item in self.call("GET", path)[1]["items"]}
-
-    def warnings(self) -> str:
-        return "\n".join(self.call("GET", "/quorate/v1/status")[1]["warnings"])
-
-    def names(self) -> set[str]:
-        return {item["metadata"]["name"] for item in self.call("GET", MAPS)[1]["items"]} - {"kube-root-ca.crt"}
-
-    def report(self, kind: str = "s3://") -> dict[str, Any]:
-        reports = self.call("GET", "/quorate/v1/status")[1]["backups"]
-        return next((report for report in reports if report["destination"].startswith(kind)), {})
-
-    def save(self, name: str, data: str = "") -> None:
-        """Creates an object, and waits until the bucket has it."""
-        until("a snapshot", lambda: self.report().get("restorableTo"))
-        before = datetime.now(UTC)
-        self.create(name, data)
-        until(f"{name} is uploaded", lambda: datetime.fromisoformat(self.report().get("restorableTo") or "2000-01-01T00:00Z") > before)
-
-    def await_problem(self, wanted: str, kind: str = "s3://") -> None:
-        until(f"the problem {wanted!r}", lambda: wanted in self.report(kind).get("problem", ""))
-
-    def await_health(self, kind: str = "s3://") -> None:
-        until("verified backups", lambda: (report := self.report(kind)).get("verifiedAt") and not report["problem"])
-
-
-def up(url: str, *flags: str, directory: str = "data", port: int = 6443, s3: list[str] = S3) -> Member:
-    words = ["--runtime=none", "--without=scheduler,controllers", f"--data-dir={directory}", "--kubeconfig=kc"]
-    return Member(port, "up", "--name=a", *words, *([f"--backup-url={url}", KEY, *s3] if url else []), *flags).ready()
-
-
-def restored_names(url: str, *flags: str) -> set[str]:
-    directory = tempfile.mkdtemp(dir=".")
-    said("snapshot", "restore", url, "--rehearsal", "--name=a", f"--data-dir={directory}", KEY, *S3, *flags)
-    command = "up" if "runtime:" in Path(directory, "restored.yaml").read_text() else "server"
-    member = Member(6500, command, f"--config={directory}/restored.yaml", kubeconfig=f"{directory}/kubeconfig").ready()
-    names = member.names()
-    member.kill()
-    return names
+    for member in restore_three(url):
+        after = contents_of(member)
+        assert after == before, f"{after} differs from {before}"
+    print(f"ok: three restored members serve the same {len(before)} objects")
 
 
 def disaster() -> None:
@@ -160,13 +111,8 @@ def disaster() -> None:
     said("pki", "create", "--dir=pki")
     private("tokens.csv", "t0ken,ann,1\n")
 
-    def initial(base: int) -> str:
-        return "--initial-members=" + ",".join(f"m{own}=127.0.0.1:{base + own}" for own in range(3))
-
     def start(number: int) -> Member:
-        own = [f"--name=m{number}", f"--data-dir=old{number}", f"--listen-peer=127.0.0.1:{2380 + number}", initial(2380)]
-        shared = ["--pki-dir=pki", "--service-cidr=10.50.0.0/16", "--token-auth-file=tokens.csv", f"--backup-url={url}", KEY, *S3]
-        return Member(6443 + number, "server", *own, *shared, *(["--kubeconfig=kc"] if number == 0 else []))
+        return start_one_of_three(number, url, "--service-cidr=10.50.0.0/16", "--token-auth-file=tokens.csv")
 
     old = [member.ready() for member in [start(number) for number in range(3)]]
     assert old[0].call("POST", SECRETS, {"metadata": {"name": "s"}, "data": {"k": MARK}})[0] == 201
@@ -206,11 +152,8 @@ def disaster() -> None:
     assert sum(name.endswith(".manifest") for name in names) == 1, "a change of the leader needs no snapshot"
     assert not any(word in bucket.filer("GET", name)[1] for name in names for word in (MARK.encode(), b"PRIVATE KEY", b"t0ken"))
 
-    began, new = time.monotonic(), []
-    for number in range(3):
-        told = said("snapshot", "restore", url, KEY, *S3, f"--name=m{number}", f"--data-dir=new{number}", initial(2480))
-        assert f"quorate server --config {os.getcwd()}/new{number}/restored.yaml" in told, told
-    new = [member.ready() for member in [Member(6543 + own, "server", f"--config=new{own}/restored.yaml") for own in range(3)]]
+    began = time.monotonic()
+    new = restore_three(url)
     took, lost = time.monotonic() - began, acknowledged.keys() - new[2].names()
     window = max((destroyed - acknowledged[name] for name in lost), default=0)
     print(f"  lost {len(lost)} of {len(acknowledged)} acknowledged writes, of the last {window:.2f} s; served after {took:.1f} s")
@@ -759,38 +702,10 @@ def cost_figure() -> None:
         print(f"  {side}, {figure}: median {statistics.median(changes):+.1f} %, from {changes[0]:+.1f} to {changes[-1]:+.1f} %")
 
 
-CASES = {case.__name__: case for case in (disaster, faults, bad_input, key_rotation, small_disk)}
+CASES = {case.__name__: case for case in (total_loss, disaster, faults, bad_input, key_rotation, small_disk)}
 CASES |= {case.__name__: case for case in (joined_leader, bad_files, providers, retention, choice, rehearsal, rehearsed_hub, range_taken)}
-CHOSEN = CHOSEN or list(CASES)
+NAMES = CHOSEN or list(CASES)
 CASES |= {case.__name__: case for case in (released, restore_figure, undo_figure, cost_figure)}
 
-assert set(CHOSEN) <= CASES.keys(), f"the cases are {list(CASES)}"
-for variable in [name for name in os.environ if name.startswith("AWS_")]:
-    del os.environ[variable]
-loopback_up()
-with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
-    os.chdir(work)
-    server, proxy = bucket.start_server(WEED), bucket.Proxy()
-    until("the S3 server", lambda: bucket.filer("PUT", "test/started", b"x" * 4096)[0] == 201)
-    until("its S3 port", lambda: http.client.HTTPConnection("127.0.0.1", bucket.S3_PORT).connect() is None)
-    for name in CHOSEN:
-        print(f"backup: {name}", flush=True)
-        os.mkdir(f"{work}/{name}")
-        os.chdir(f"{work}/{name}")
-        shutil.copy("../s3.crt", ".")
-        credentials()
-        private("key", new_key())
-        proxy.heal()
-        proxy.requests.clear()
-        try:
-            CASES[name]()
-        except BaseException:
-            print(*Path("log").read_text().splitlines()[-40:], sep="\n", file=sys.stderr)
-            server.kill()
-            raise
-        finally:
-            while nodes:
-                nodes.pop().kill()
-            while members:
-                members.pop().kill()
-    server.kill()
+assert set(NAMES) <= CASES.keys(), f"the cases are {list(CASES)}"
+run_cases([CASES[name] for name in NAMES])

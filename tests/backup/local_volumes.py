@@ -351,7 +351,7 @@ def main() -> None:
         until("its S3 port", lambda: socket.create_connection(("127.0.0.1", bucket.S3_PORT))).close()
         try:
             case = cases[os.environ["CASE"]]
-            case(Cluster(program, bucket.Proxy(), ["postgres"] if case is figure else []))
+            case(Cluster(program, bucket.Proxy().listen(), ["postgres"] if case is figure else []))
         except BaseException:
             print(attempt("kubectl", "--request-timeout=10s", "get", "pv,pvc,pods,events").stdout)
             raise

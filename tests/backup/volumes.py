@@ -437,7 +437,7 @@ def main() -> None:
         until("its S3 port", lambda: socket.create_connection(("127.0.0.1", bucket.S3_PORT))).close()
         case = cases[os.environ["CASE"]]
         try:
-            case(Cluster(program, bucket.Proxy(), ["postgres"] if case in (recover, move, disaster, rehearsal) else []))
+            case(Cluster(program, bucket.Proxy().listen(), ["postgres"] if case in (recover, move, disaster, rehearsal) else []))
         except BaseException:
             print(attempt("kubectl", "--request-timeout=10s", "describe", "pv,pvc,pods").stdout)
             raise

@@ -1,7 +1,8 @@
-"""Three members share an address under faults: virtual_ip.py QUORATE IMAGES [EARLIER-QUORATE] [--figures] (as root)
+"""Three members share an address under faults: virtual_ip.py QUORATE IMAGES [EARLIER-QUORATE] [--figures | --short] (as root)
 
 Raft has a network of its own, so a member can lose its clients and its peers separately. With --figures, only the time
-until the address serves again after each of those two faults is measured. IMAGES is not read.
+until the address serves again after each of those two faults is measured. With --short, the only fault is that the holder
+loses power. IMAGES is not read.
 """
 
 import base64
@@ -191,6 +192,17 @@ def survives_faults(cluster: Cluster) -> None:
     assert cluster.logged(FOREIGN) == conflicts, "a deposed member counted as foreign"
 
 
+def fails_over(cluster: Cluster) -> None:
+    for member in cluster.members:
+        member.join()
+
+    holder = cluster.settle()
+    with powered_off(holder):
+        cluster.await_takeover(holder, "its holder loses power")
+    cluster.settle()
+    print("ok: the member returns, and one member holds the address", flush=True)
+
+
 def needs_a_quorum(cluster: Cluster) -> None:
     cluster.settle()
     warnings = cluster.logged(UNHELD)
@@ -282,12 +294,16 @@ def check(cluster: Cluster, earlier_releases: list[str]) -> None:
 
 if __name__ == "__main__":
     # `lan` takes every argument for a path, and runs this script again.
-    if "--figures" in sys.argv:
-        sys.argv.remove("--figures")
-        os.environ["VIRTUAL_IP_FIGURES"] = "1"
+    for mode in ("--figures", "--short"):
+        if mode in sys.argv:
+            sys.argv.remove(mode)
+            os.environ["VIRTUAL_IP_MODE"] = mode
 
     with lan() as (_, programs):
-        if "VIRTUAL_IP_FIGURES" in os.environ:
+        mode = os.environ.get("VIRTUAL_IP_MODE")
+        if mode == "--figures":
             print_figures(Cluster(programs[0]))
+        elif mode == "--short":
+            fails_over(Cluster(programs[0]))
         else:
             check(Cluster(programs[0]), programs[1:])
