@@ -41,7 +41,9 @@ fn main() -> ExitCode {
         Some(word) if word == quorate_node::fencing::watchdog::ARGUMENT => {
             return quorate_node::fencing::watchdog::main();
         }
-        Some(word) if word == quorate_node::dns::standby::ARGUMENT => return quorate_node::dns::standby::main(),
+        Some(word) if word == quorate_node_network::dns::standby::ARGUMENT => {
+            return quorate_node_network::dns::standby::main();
+        }
         Some(word) if word == quorate_backup::scratch::ARGUMENT => return quorate_backup::scratch::main(),
         Some(word) if word == trial::ARGUMENT => return finish(replace::supervise(), &Origins::default()),
         Some(word) if word == quorate_operations::envtest::ARGUMENT => {

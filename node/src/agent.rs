@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::{Env, Scope, blocking};
+use quorate_node_network::network;
 use quorate_reflector::client::typed::keeping_retry_after;
 
 use self::logind::Logind;
@@ -30,12 +31,9 @@ use self::stop::{leave, stop};
 use crate::agent_config::AgentConfig;
 use crate::cgroup::CgroupError;
 use crate::claim::Claim;
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::agent::{run, run_with};
 use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, ContainerdError};
 use crate::machine::LookError;
-use crate::network;
 use crate::own_node::OwnNode;
 use crate::pod::manager;
 use crate::pod::run::HostParts;

@@ -7,17 +7,17 @@ pub(crate) mod pods;
 
 use std::time::Duration;
 
+use quorate_node_network::network::wireguard::{self, DEFAULT_KEY_LIFETIME};
+use quorate_node_network::network::{Settings, Without};
+
 use crate::config::Config;
 use crate::containerd::RuntimeHandler;
 use crate::images::VerificationPolicy;
-use crate::network::wireguard::{self, DEFAULT_KEY_LIFETIME};
-use crate::network::{Settings, Without};
 use crate::runtime::SimulatedRuntime;
 use crate::thresholds::EvictionOptions;
 
 /// A new setting is a field here with a default, so that it breaks no caller.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AgentConfig {
     /// The settings without a default.
     pub node: Config,
@@ -26,7 +26,7 @@ pub struct AgentConfig {
     pub drain_delay: Duration,
     /// RuntimeClass handlers of a private containerd, beside `runc`.
     pub runtime_handlers: Vec<RuntimeHandler>,
-    /// Leaves a process that serves DNS while the agent is away. [`Config::binary`] must call [`crate::dns::standby::main`].
+    /// Leaves a process that serves DNS while the agent is away. [`Config::binary`] must call [`quorate_node_network::dns::standby::main`].
     pub dns_standby: bool,
     /// With [`crate::RuntimeChoice::Simulated`]: the runtime of a simulated machine, which outlives the agent. Such a node
     /// creates no file, and enforces at-most-one Leases with a simulated watchdog.
@@ -36,7 +36,6 @@ pub struct AgentConfig {
     /// Called once the container runtime answers, which needs no API server.
     pub on_runtime_started: Option<fn()>,
     /// Notified when the API refuses the Node for its pod range.
-    #[doc(hidden)]
     pub range_refused: std::sync::Arc<tokio::sync::Notify>,
     /// When the node's client certificate expires. Its Lease shows this, so that no earlier one is renewed after its expiry.
     pub certificate_expiry: Option<tokio::sync::watch::Receiver<jiff::Timestamp>>,
@@ -79,7 +78,7 @@ impl AgentConfig {
     }
 
     pub(crate) fn network(&self) -> Settings {
-        let base = crate::network::settings(&self.node);
+        let base = self.node.network_settings();
 
         Settings {
             dns_standby: self.dns_standby,

@@ -18,12 +18,13 @@ use kube::api::Api;
 use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Env, Scope, blocking};
+use quorate_node_network::events::{Level, Recorder, node_reference};
+use quorate_node_network::outage;
 use tokio::sync::watch;
 use tower::BoxError;
 
 use self::holder::{Holder, Machine};
 use crate::agent_config::AgentConfig;
-use crate::events::{Level, Recorder, node_reference};
 
 const HOLDER: &str = "quorate.io/agent";
 const CERTIFICATE_EXPIRY: &str = "quorate.io/certificate-expiry";
@@ -161,7 +162,7 @@ impl Claim {
             let looked = match looked {
                 Ok(Ok(other)) => Ok(other),
                 Ok(Err(error)) => {
-                    throttled = crate::outage::lease_delay(&error, throttled, RETRY_MAX, &self.env.random);
+                    throttled = outage::lease_delay(&error, throttled, RETRY_MAX, &self.env.random);
                     Err(if let kube::Error::Api(status) = error { status.message } else { error.to_string() })
                 }
                 Err(elapsed) => Err(elapsed.to_string()),

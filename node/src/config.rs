@@ -1,12 +1,13 @@
 //! What an agent is told when it starts, and where it keeps its files.
 
+mod network;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
-pub use quorate_node_network::{CNI_PLUGIN, SERVER_PORT};
 use tokio::sync::watch;
 
 use crate::thresholds::Thresholds;

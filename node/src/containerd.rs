@@ -89,7 +89,7 @@ pub fn socket(config: &Config) -> PathBuf {
 impl Containerd {
     /// Its files are written; nothing runs yet. Whoever has the value can stop what [`Containerd::launch`] starts, also
     /// when that is cut off.
-    pub(crate) async fn configure(
+    pub async fn configure(
         config: &Config,
         handlers: &[RuntimeHandler],
         clock: &Clock,

@@ -32,7 +32,7 @@ const CSI_NODES: Resource = Resource::new("storage.k8s.io/v1", "csinodes", "CSIN
 
 /// A failed call to a driver, or a failed registration. The messages appear in events and in the registrar's log.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CsiError {
+pub enum CsiError {
     #[error("{method}: rpc error: code = {code:?} desc = {message}")]
     Rpc { method: &'static str, code: Code, message: String },
     #[error("{method}: the driver did not answer within {} s", .limit.as_secs())]

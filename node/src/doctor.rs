@@ -8,13 +8,13 @@ use std::path::Path;
 use ipnet::Ipv4Net;
 use nix::sched::{CloneFlags, unshare};
 use quorate_env::{Env, Scope, blocking};
-use quorate_node_network::preflight;
+use quorate_node_network::netlink::Doing;
+use quorate_node_network::network::{firewalld, host_firewall};
+use quorate_node_network::{netlink, preflight};
 use rtnetlink::{LinkVeth, LinkVxlan};
 
 pub use self::dual_stack::dual_stack;
 pub use self::paths::paths;
-use crate::netlink::{self, Doing};
-use crate::network::{firewalld, host_firewall};
 use crate::runtime::CriRuntime;
 
 mod network;
@@ -24,7 +24,6 @@ pub use network::NetworkParts;
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     pub subject: &'static str,
     pub seen: String,

@@ -9,5 +9,3 @@ mod monitor;
 mod victim;
 
 pub(crate) use manager::start;
-
-pub use crate::thresholds::{EvictionOptions, Signal, ThresholdError, Thresholds};

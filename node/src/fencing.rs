@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use quorate_api::fencing::{DECISION_ANNOTATION, WORKLOAD_ANNOTATION};
 use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
+use quorate_node_network::events::{Level, Recorder};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +31,6 @@ use self::watchdog::{Permit, Table, boottime};
 use crate::agent_config::AgentConfig;
 use crate::cgroup::Cgroups;
 use crate::config::{Config, RuntimeChoice};
-use crate::events::{Level, Recorder};
 use crate::proto;
 
 /// Set to `true` on a node that enforces Leases.

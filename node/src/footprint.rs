@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use quorate_env::blocking;
 use quorate_env::durable::{self, Access};
+use quorate_node_network::{cni, network};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
 use crate::runtime::cri::CniPlaces;
-use crate::{cni, network};
 
 pub(crate) const FOOTPRINT_FILE: &str = "footprint.json";
 

@@ -8,10 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, Secret};
 use quorate_env::Env;
+use quorate_node_network::events::{Level, Recorder};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use crate::events::{Level, Recorder};
 use crate::objects::Objects;
 use crate::pod_spec::state::Cause;
 use crate::proto::AuthConfig;

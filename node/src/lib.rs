@@ -2,7 +2,7 @@
 //!
 //! Knows nothing of the scheduler, of controllers or of how the API server stores objects: it reads and writes through
 //! a [`kube::Client`] only, and reaches containers through the CRI only. The pod network, Service proxy, NetworkPolicy, DNS
-//! and tunnels are the internal crate in `node/network/`, whose released paths are re-exported here.
+//! and tunnels are the crate in `node/network/`.
 //!
 //! Start at [`run_agent`] (what is started, in which order), then `pod::step` (the pure heart: what a pod needs
 //! next), then `pod::worker` (who carries it out).
@@ -25,7 +25,7 @@
 //! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
 //! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `csi`
-//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`, `reverse_tunnel`
+//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `devices`, `reverse_tunnel`
 //! 5. `containerd`, `footprint`, `doctor`, `volume_backup`
 //! 6. `agent_config`
 //! 7. `claim`, `fencing`
@@ -40,13 +40,12 @@ mod agent_config;
 pub mod balancer;
 pub mod cgroup;
 mod claim;
-mod compat;
 pub mod config;
 pub mod containerd;
 mod csi;
 mod devices;
 pub mod doctor;
-pub mod eviction;
+mod eviction;
 pub mod fencing;
 pub mod fleet;
 mod footprint;
@@ -58,25 +57,23 @@ mod kubelet_paths;
 mod locks;
 pub mod logs;
 pub mod machine;
-pub mod network;
 pub mod objects;
 mod own_node;
 mod plugins;
 pub mod pod;
 mod pod_resources;
-mod pod_spec;
+pub mod pod_spec;
 pub mod probes;
-mod proto;
+pub mod proto;
 pub mod registration;
 pub mod reset;
-#[doc(hidden)]
 pub mod reverse_tunnel;
 pub mod runtime;
 mod seats;
 pub mod server;
 mod static_pods;
 mod stats;
-mod thresholds;
+pub mod thresholds;
 mod trust;
 mod uplink;
 mod volume_backup;
@@ -88,8 +85,4 @@ pub use agent_config::fleet::FleetSettings;
 pub use agent_config::network::NetworkSettings;
 pub use agent_config::paths::PathSettings;
 pub use agent_config::pods::PodSettings;
-#[expect(deprecated, reason = "released path")]
-pub use compat::agent::{options, options::Options, run, run_with};
 pub use config::{Config, RuntimeChoice};
-pub use quorate_node_network::{cni, dns, events, proxy};
-use quorate_node_network::{netlink, outage};

@@ -11,7 +11,8 @@ use kube::api::{Api, PostParams};
 use kube::runtime::reflector::Store;
 use kube::runtime::{WatchStreamExt, reflector};
 use quorate_env::Scope;
-pub use quorate_node_network::plain_service::PlainService;
+use quorate_node_network::outage;
+use quorate_node_network::plain_service::PlainService;
 use tokio::sync::Notify;
 
 use self::copies::Copies;
@@ -69,9 +70,8 @@ impl std::fmt::Debug for Objects {
 impl Objects {
     pub fn start(client: kube::Client, scope: &Scope) -> Self {
         let (services, writer) = reflector::store();
-        let stream =
-            quorate_reflector::lean_watcher(Api::<PlainService>::all(client.clone()), crate::outage::long_watch())
-                .backoff(crate::outage::watch_backoff());
+        let stream = quorate_reflector::lean_watcher(Api::<PlainService>::all(client.clone()), outage::long_watch())
+            .backoff(outage::watch_backoff());
         let reflect = reflector(writer, stream);
         scope.spawn_lasting_until_cancelled("services", async move {
             let mut reflect = std::pin::pin!(reflect);

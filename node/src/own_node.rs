@@ -8,6 +8,7 @@ use kube::api::Api;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::Event;
 use quorate_env::Scope;
+use quorate_node_network::outage;
 use tokio::sync::watch;
 
 /// `None` while the Node is missing or not known.
@@ -16,16 +17,16 @@ pub(crate) type Publisher = watch::Sender<Option<Arc<Node>>>;
 
 pub(crate) fn follow(name: &str, client: &kube::Client, scope: &Scope) -> OwnNode {
     let (publisher, node) = watch::channel(None);
-    let only = crate::outage::long_watch().fields(&format!("metadata.name={name}"));
+    let only = outage::long_watch().fields(&format!("metadata.name={name}"));
     let events =
-        quorate_reflector::lean_watcher(Api::<Node>::all(client.clone()), only).backoff(crate::outage::watch_backoff());
+        quorate_reflector::lean_watcher(Api::<Node>::all(client.clone()), only).backoff(outage::watch_backoff());
     let name = name.to_owned();
     let publish = events.for_each(move |event| {
         match event {
             Ok(Event::Init) => drop(publisher.send_replace(None)),
             Ok(event) => publish(event, |named| (named == name).then_some(&publisher)),
             // The deletion of a Node revokes its agent's watches, perhaps before they have told of it.
-            Err(error) if crate::outage::is_forbidden_watch(&error) => drop(publisher.send_replace(None)),
+            Err(error) if outage::is_forbidden_watch(&error) => drop(publisher.send_replace(None)),
             Err(error) => tracing::debug!(%error, "the watch of the Node object was interrupted"),
         }
         std::future::ready(())

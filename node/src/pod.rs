@@ -1,10 +1,5 @@
 //! The life cycle of pods: [`manager`] keeps a [`worker`] for each, [`step`] decides, and [`run`] carries out.
 
-pub use crate::pod_spec::{
-    ContainerKind, PodKey, Qos, RestartPolicy, container, container_restart_policy, containers, expansion, field_path,
-    fields, grace, host_network, init_kind, is_critical, qos, restart_policy, restarts, spec, spec_grace,
-};
-
 pub mod admission;
 pub mod config;
 pub(crate) mod counters;

@@ -11,9 +11,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, Probe};
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
+use quorate_node_network::events::{Level, Recorder};
 use tokio::sync::Notify;
 
-use crate::events::{Level, Recorder};
 use crate::pod_spec::container;
 use crate::pod_spec::state::ProbeState;
 use crate::runtime::{Container, ContainerState, PodObservation, Runtime};

@@ -15,6 +15,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope, blocking};
+use quorate_node_network::events::{Level, Recorder, node_reference};
+use quorate_node_network::network::faults::Faults;
+use quorate_node_network::outage::{self, lease_delay};
+use quorate_node_network::{SERVER_PORT, network};
 use quorate_reflector::client::typed;
 
 use crate::agent_config::fleet::FleetSettings;
@@ -22,11 +26,8 @@ use crate::agent_config::network::NetworkSettings;
 use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::devices::Devices;
-use crate::events::{Level, Recorder, node_reference};
 use crate::huge_pages;
 use crate::machine::{self, Capacity, Levels, NodeResources, Pressure};
-use crate::network::{self, Faults};
-use crate::outage::lease_delay;
 use crate::own_node::OwnNode;
 use crate::runtime::cni_config;
 use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
@@ -371,7 +372,7 @@ impl Registration {
             let has_failed = !matches!(outcome, Ok(Ok(())));
             match outcome {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) if !crate::outage::explains(&error) => {
+                Ok(Err(error)) if !outage::explains(&error) => {
                     tracing::warn!(%error, "the node's status is not written");
                     if typed::retry_after(&error).is_some() {
                         self.env.clock.sleep(typed::backoff(&error, Duration::ZERO, &self.env.random)).await;
@@ -460,7 +461,7 @@ impl Registration {
         };
         if let Some(patch) = extended::patch(stored, &plugins, &self.quantities(&self.capacity))
             && let Err(error) = api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await
-            && !crate::outage::explains(&error)
+            && !outage::explains(&error)
         {
             tracing::warn!(%error, "the node's extended resources are not written");
         }
@@ -482,7 +483,7 @@ impl Registration {
         if !self.is_in_fleet {
             addresses.push(NodeAddress { type_: "Hostname".into(), address: self.config.name.clone() });
         }
-        let port = self.config.server.listen.map_or(crate::config::SERVER_PORT, |listen| listen.port());
+        let port = self.config.server.listen.map_or(SERVER_PORT, |listen| listen.port());
         NodeStatus {
             addresses: Some(addresses),
             capacity: Some(self.quantities(&self.capacity)),

@@ -5,18 +5,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_env::{Env, Scope, blocking, durable};
+use quorate_node_network::cni::protocol::Response;
+use quorate_node_network::netlink;
+use quorate_node_network::network::{self, cni_server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cgroup::Cgroups;
-use crate::cni::protocol::Response;
 use crate::config::Config;
 use crate::containerd::{self, Containerd, strays};
 use crate::footprint::{FOOTPRINT_FILE, Footprint};
 use crate::logs::links;
-use crate::network::{self, cni_server};
 use crate::runtime::CriRuntime;
 use crate::volumes::tmpfs;
-use crate::{agent, kubelet_paths, netlink};
+use crate::{agent, kubelet_paths};
 
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
 const OWN: [&str; 15] = [
@@ -133,7 +134,7 @@ impl Reset {
             let netlink = netlink::open(&scope).map_err(failed("netlink"))?;
             let removed = netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
             removed.map_err(failed("the pods' interfaces"))?;
-            network::remove(&network::settings(&config), env, &scope).await.map_err(failed("rules and routes"))?;
+            network::remove(&config.network_settings(), env, &scope).await.map_err(failed("rules and routes"))?;
             Cgroups::find(&config.cgroup_root, env.clock.clone()).await.map_err(failed("cgroups"))?.remove_all().await;
             Footprint::remove_cni_files(&self.root).await;
         }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_node_network::network::foreign::ForeignSandbox;
 
 use crate::proto::{AuthConfig, ContainerConfig, LinuxContainerResources, PodSandboxConfig};
 
@@ -19,9 +20,6 @@ pub mod simulated;
 pub use cri::CriRuntime;
 pub use health::RuntimeHealth;
 pub use simulated::SimulatedRuntime;
-
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::runtime::proto;
 
 /// Labels by which everything in the runtime is found again after a restart of the agent.
 pub const LABEL_POD_NAME: &str = "io.kubernetes.pod.name";
@@ -54,6 +52,12 @@ pub struct Sandbox {
     pub created_at: Timestamp,
     /// Empty for a pod on the host's network.
     pub ips: Vec<IpAddr>,
+}
+
+impl From<Sandbox> for ForeignSandbox {
+    fn from(sandbox: Sandbox) -> Self {
+        Self { id: sandbox.id, namespace: sandbox.namespace, name: sandbox.name, ips: sandbox.ips }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,14 +235,10 @@ impl Runtime {
     }
 
     /// Runs the sandbox with a RuntimeClass handler. A simulated runtime has every handler.
-    pub(crate) async fn run_pod_sandbox(
-        &self,
-        config: PodSandboxConfig,
-        handler: String,
-    ) -> Result<String, RuntimeError> {
+    pub async fn run_sandbox(&self, config: PodSandboxConfig, handler: String) -> Result<String, RuntimeError> {
         match self {
-            Self::Cri(runtime) => runtime.run_pod_sandbox(config, handler).await,
-            Self::Simulated(runtime) => runtime.run_pod_sandbox(config).await,
+            Self::Cri(runtime) => runtime.run_sandbox(config, handler).await,
+            Self::Simulated(runtime) => runtime.run_sandbox(config).await,
         }
     }
 
@@ -257,13 +257,13 @@ impl Runtime {
         delegate!(self, runtime => runtime.remove_sandbox(id).await)
     }
 
-    pub(crate) async fn create_in_sandbox(
+    pub async fn create_container(
         &self,
         sandbox_id: &str,
         config: ContainerConfig,
         sandbox_config: PodSandboxConfig,
     ) -> Result<String, RuntimeError> {
-        delegate!(self, runtime => Box::pin(runtime.create_in_sandbox(sandbox_id, config, sandbox_config)).await)
+        delegate!(self, runtime => Box::pin(runtime.create_container(sandbox_id, config, sandbox_config)).await)
     }
 
     pub async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {

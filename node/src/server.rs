@@ -28,8 +28,6 @@ use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent_config::AgentConfig;
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::agent::start_server as start;
 use crate::config::{Config, ServerConfig};
 use crate::machine::Capacity;
 use crate::pod::manager::Pods;

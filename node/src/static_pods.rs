@@ -16,8 +16,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quorate_env::{Scope, blocking};
+use quorate_node_network::events::{Level, node_reference};
 
-use crate::events::{Level, node_reference};
 use crate::machine;
 use crate::pod::admission;
 use crate::pod::run::PodRunner;

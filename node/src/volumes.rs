@@ -48,9 +48,6 @@ pub use mounts::{MountError, ReadError};
 pub use trust_bundle::TrustBundleError;
 pub(crate) use usage::{disk_bytes, disk_usage};
 
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::volumes::SetUpError;
-
 /// Permission bits of a volume's directory: any user of any container may use it.
 const DIRECTORY_MODE: u32 = 0o777;
 
@@ -100,7 +97,7 @@ impl VolumeError {
 
 /// Why a volume of any kind is not set up or torn down. A `cause` is part of the message already, so it is no source.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     #[error(transparent)]
     Volume(#[from] VolumeError),
     #[error("persistentvolumeclaim {name:?}: {cause}")]
@@ -118,9 +115,9 @@ pub(crate) enum Failure {
 /// Why a pod's volumes are not ready, with the volume's name.
 #[derive(Debug, thiserror::Error)]
 #[error("MountVolume.SetUp failed for volume \"{volume}\" : {}", with_causes(.source))]
-pub(crate) struct SetUpFailure {
-    pub(crate) volume: String,
-    pub(crate) source: Failure,
+pub struct SetUpError {
+    pub volume: String,
+    pub source: Failure,
 }
 
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
@@ -206,16 +203,16 @@ impl Volumes {
     /// Makes and fills all volumes of a pod, each on its own. Doing it again brings their content up to date.
     ///
     /// `report` gets each failure when it occurs. Once `ending` is cancelled, no driver or server is waited for.
-    pub(crate) async fn set_up_all(
+    pub async fn set_up(
         &self,
         pod: &Arc<Pod>,
         addresses: &Addresses,
         ending: &CancellationToken,
-        report: &(dyn Fn(&SetUpFailure) + Sync),
-    ) -> Result<(), SetUpFailure> {
+        report: &(dyn Fn(&SetUpError) + Sync),
+    ) -> Result<(), SetUpError> {
         let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
         let failed = |volume: &Volume, source: Failure| {
-            let failure = SetUpFailure { volume: volume.name.clone(), source };
+            let failure = SetUpError { volume: volume.name.clone(), source };
             if !ending.is_cancelled() {
                 report(&failure);
             }
@@ -322,12 +319,12 @@ impl Volumes {
     }
 
     /// Bring content that may have changed up to date: new versions of objects, and tokens that grow old.
-    pub(crate) async fn refresh_all(&self, pod: &Pod, addresses: &Addresses) -> Result<(), SetUpFailure> {
+    pub async fn refresh(&self, pod: &Pod, addresses: &Addresses) -> Result<(), SetUpError> {
         let mut outcome = Ok(());
         for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
             let refreshed = self.refresh_one(pod, volume, addresses).await.map_err(Failure::from);
             // The others are not kept waiting by it.
-            outcome = outcome.and(refreshed.map_err(|source| SetUpFailure { volume: volume.name.clone(), source }));
+            outcome = outcome.and(refreshed.map_err(|source| SetUpError { volume: volume.name.clone(), source }));
         }
         outcome
     }
@@ -385,7 +382,7 @@ impl Volumes {
     }
 
     /// Unmount and remove all volumes of a pod; what was in an `emptyDir` is lost then.
-    pub(crate) async fn tear_down_all(&self, uid: &str) -> Result<(), Failure> {
+    pub async fn tear_down(&self, uid: &str) -> Result<(), Failure> {
         self.tokens.lock().retain(|(pod, _, _), _| pod != uid);
         self.certificates.forget(uid);
         self.persistent.iter().for_each(|own| own.stop_monitors(uid));

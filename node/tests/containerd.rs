@@ -1,6 +1,5 @@
 //! A whole agent with real containers, in a network namespace of its own with a containerd of its own. Needs root,
 //! containerd, runc and a static busybox; fails where it has them not.
-#![expect(deprecated, reason = "only the released calls reach this part alone")]
 #![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is the test runner")]
 
@@ -87,12 +86,12 @@ fn main() -> ExitCode {
 fn act_as_plugin() -> Option<ExitCode> {
     let called = std::env::args().next()?;
     let name = std::path::Path::new(&called).file_name()?.to_str()?;
-    if !matches!(name, quorate_node::config::CNI_PLUGIN | "loopback") {
+    if !matches!(name, quorate_node_network::CNI_PLUGIN | "loopback") {
         return None;
     }
     let mut stdin = Vec::new();
     std::io::stdin().read_to_end(&mut stdin).unwrap();
-    let output = quorate_node::cni::plugin_main(name, &std::env::vars().collect(), &stdin);
+    let output = quorate_node_network::cni::plugin_main(name, &std::env::vars().collect(), &stdin);
     print!("{}", output.stdout);
     Some(ExitCode::from(output.exit_code))
 }
@@ -280,7 +279,7 @@ fn pods_go_on_when_a_part_of_the_agent_fails() {
 /// On a containerd without an agent, which would end pods that the API does not have.
 async fn keep_the_contract(machine: &Machine) {
     let (config, clock, scope) = (machine.config(), Clock::real(), Scope::root("contract"));
-    let containerd = Containerd::prepare(&config, &clock).await.unwrap();
+    let containerd = Containerd::configure(&config, &[], &clock).await.unwrap();
     containerd.launch(&scope).await.unwrap();
     let runtime = CriRuntime::connect(&quorate_node::containerd::socket(&config), clock, &scope).unwrap();
     containerd.load_images(&config, &runtime).await.unwrap();

@@ -79,10 +79,9 @@ fn phase(pod: &Value) -> &str {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "the contract is written against the released calls")]
 async fn the_simulated_runtime_keeps_the_contract() {
     let runtime = SimulatedRuntime::new(Env::real(), "10.244.1.0/24".parse().unwrap());
-    let image = runtime.pull_image("docker.io/test/busybox:1", None).await.unwrap();
+    let image = runtime.pull("docker.io/test/busybox:1", None).await.unwrap();
     contract::check(&Runtime::Simulated(runtime), &image).await;
 }
 

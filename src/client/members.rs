@@ -18,7 +18,7 @@ pub(crate) fn follow(handle: &Handle, configured: &[String], config: kube::Confi
     let remembered: Vec<String> = remembered.lines().map(str::to_owned).collect();
     handle.learn(&[configured, remembered.as_slice()].concat());
     let (learned, mut changes) = watch::channel(remembered);
-    refresh::start_reporting(handle.clone(), direct_client(handle.clone(), config, env), learned, env.clone(), scope);
+    refresh::start(handle.clone(), direct_client(handle.clone(), config, env), learned, env.clone(), scope);
     let (Some(path), env) = (cache, env.clone()) else { return };
     scope.spawn_until_cancelled("remember-members", async move {
         while changes.changed().await.is_ok() {

@@ -4,8 +4,8 @@ use std::io::Read;
 use std::path::Path;
 use std::process::ExitCode;
 
-use quorate_node::cni::plugin::plugin_main;
-use quorate_node::config::CNI_PLUGIN;
+use quorate_node_network::CNI_PLUGIN;
+use quorate_node_network::cni::plugin::plugin_main;
 use quorate_terminal::answer;
 
 /// Configurations are small; more is not read.

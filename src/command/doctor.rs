@@ -101,14 +101,14 @@ pub(crate) fn run(flags: &Doctor) -> anyhow::Result<()> {
 }
 
 fn network_parts(flags: &Doctor) -> NetworkParts<'_> {
-    let mut parts = NetworkParts::default();
-    parts.without_pod_network = is_without(&flags.without, Part::PodNetwork);
-    parts.without_proxy = is_without(&flags.without, Part::Proxy);
-    parts.without_policy = is_without(&flags.without, Part::NetworkPolicy);
-    parts.cni_bin_dir = flags.cni_bin_dir.as_deref();
-    parts.cni_conf_dir = flags.cni_conf_dir.as_deref();
-    parts.containerd_address = flags.containerd_address.as_deref();
-    parts
+    NetworkParts {
+        without_pod_network: is_without(&flags.without, Part::PodNetwork),
+        without_proxy: is_without(&flags.without, Part::Proxy),
+        without_policy: is_without(&flags.without, Part::NetworkPolicy),
+        cni_bin_dir: flags.cni_bin_dir.as_deref(),
+        cni_conf_dir: flags.cni_conf_dir.as_deref(),
+        containerd_address: flags.containerd_address.as_deref(),
+    }
 }
 
 fn by_family<'a>(ranges: impl Iterator<Item = &'a IpNet>) -> (Vec<Ipv4Net>, Vec<Ipv6Net>) {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_node::containerd::RuntimeHandler;
-use quorate_node::eviction::{EvictionOptions, Signal, Thresholds};
 use quorate_node::images::VerificationPolicy;
+use quorate_node::thresholds::{EvictionOptions, Signal, Thresholds};
 
 use crate::flags::duration;
 
@@ -74,15 +74,18 @@ fn minimum_reclaim(text: &str) -> Result<Thresholds, String> {
 
 impl PodFlags {
     pub(crate) fn eviction(&self) -> anyhow::Result<EvictionOptions> {
-        let mut options = EvictionOptions::default();
-        options.soft = self.eviction_soft.clone().unwrap_or(options.soft);
-        options.soft_grace = self.eviction_soft_grace_period.iter().copied().collect();
-        options.max_pod_grace = Duration::from_secs(self.eviction_max_pod_grace_period.unwrap_or(0).into());
-        options.minimum_reclaim = self.eviction_minimum_reclaim.clone().unwrap_or(options.minimum_reclaim);
-        options.transition_period = self.eviction_pressure_transition_period.unwrap_or(options.transition_period);
-        options.image_gc_high = self.image_gc_high_threshold.unwrap_or(options.image_gc_high);
-        options.image_gc_low = self.image_gc_low_threshold.unwrap_or(options.image_gc_low);
-        options.image_minimum_age = self.minimum_image_ttl_duration.unwrap_or(options.image_minimum_age);
+        let defaults = EvictionOptions::default();
+        let options = EvictionOptions {
+            soft: self.eviction_soft.clone().unwrap_or(defaults.soft),
+            soft_grace: self.eviction_soft_grace_period.iter().copied().collect(),
+            max_pod_grace: Duration::from_secs(self.eviction_max_pod_grace_period.unwrap_or(0).into()),
+            minimum_reclaim: self.eviction_minimum_reclaim.clone().unwrap_or(defaults.minimum_reclaim),
+            transition_period: self.eviction_pressure_transition_period.unwrap_or(defaults.transition_period),
+            image_gc_high: self.image_gc_high_threshold.unwrap_or(defaults.image_gc_high),
+            image_gc_low: self.image_gc_low_threshold.unwrap_or(defaults.image_gc_low),
+            image_minimum_age: self.minimum_image_ttl_duration.unwrap_or(defaults.image_minimum_age),
+        };
+
         options.check().map_err(anyhow::Error::msg)?;
         Ok(options)
     }

@@ -17,7 +17,7 @@ use quorate_apiserver::storage::Storage;
 use quorate_apiserver::{GuardMode, ServerConfig};
 use quorate_apiserver_encryption::Keyring;
 use quorate_env::{Env, Scope};
-use quorate_node::network::reach;
+use quorate_node_network::network::reach;
 use quorate_operations::health::metrics::Member;
 use quorate_operations::migration::first_start;
 use quorate_operations::virtual_ip::VirtualIp;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::AgentConfig;
-use quorate_node::config::{Config, RuntimeChoice, SERVER_PORT, SHUTDOWN_GRACE, ServerConfig, pods_that_fit};
-use quorate_node::eviction::Thresholds;
+use quorate_node::config::{Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig, pods_that_fit};
 use quorate_node::join::{self, JoinError, Joining, Membership};
+use quorate_node::thresholds::Thresholds;
+use quorate_node_network::SERVER_PORT;
 
 use crate::flags::commands::{NodeFlags, Part, RuntimeKind, is_without};
 use crate::flags::{self, default_paths};
@@ -378,7 +379,7 @@ mod tests {
     #[test]
     fn eviction_flags_must_agree_with_each_other() {
         let eviction = |more: &[&str]| parsed(more).unwrap().pods.eviction().map_err(|error| error.to_string());
-        assert_eq!(eviction(&[]), Ok(quorate_node::eviction::EvictionOptions::default()));
+        assert_eq!(eviction(&[]), Ok(quorate_node::thresholds::EvictionOptions::default()));
         let (soft, grace) =
             ("--eviction-soft=memory.available<1Gi", "--eviction-soft-grace-period=memory.available=1m");
         let all =

@@ -104,6 +104,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-scheduler",
                 "quorate-controllers",
                 "quorate-node",
+                "quorate-node-network",
                 "quorate-federation",
                 "quorate-operations",
                 "quorate-terminal",

@@ -12,8 +12,8 @@ use quorate_apiserver::Identity;
 use quorate_apiserver::registry::settings::Settings;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
-use quorate_node::eviction::Thresholds;
 use quorate_node::runtime::{ContainerState, PodObservation, SimulatedRuntime};
+use quorate_node::thresholds::Thresholds;
 
 use crate::balancer::Balancer;
 use crate::history::Container;

@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-pub use self::convert::{service_from, slice_from, slice_from_endpoints};
+pub(crate) use self::convert::{service_from, slice_from, slice_from_endpoints};
 #[cfg(test)]
 pub(crate) use self::entry::MAX_WEIGHT;
 pub(crate) use self::entry::{EndpointHints, ServiceEntry, SliceEntry, UNIT_WEIGHT};
 use self::exposure::Exposure;
-pub use self::object::{Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, Slice};
+pub(crate) use self::object::{Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, Slice};
 
 mod convert;
 mod entry;
@@ -27,7 +27,7 @@ mod object;
 pub(crate) use self::object::samples;
 
 /// A catalog that the owner task writes and others read.
-pub type SharedCatalog = Arc<RwLock<Catalog>>;
+pub(crate) type SharedCatalog = Arc<RwLock<Catalog>>;
 
 /// One step of change, as the watches deliver it.
 #[derive(Debug, Clone)]
@@ -50,7 +50,7 @@ impl Change {
 
 /// Where a [`Slice`] was read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SliceSource {
+pub(crate) enum SliceSource {
     EndpointSlice,
     /// The older object, used while no EndpointSlice belongs to the service.
     Endpoints,

@@ -15,5 +15,3 @@ pub mod protocol;
 
 pub use install::{InstallError, install};
 pub use plugin::{PluginOutput, plugin_main};
-
-pub use crate::compat::network::server;

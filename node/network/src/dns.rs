@@ -15,7 +15,7 @@
 //!
 //! While the agent is away, its [`standby`] answers.
 //!
-//! Bounds: [`upstream::MAX_RELAYED`], [`TCP_IDLE`], [`handler::MAX_UDP_PAYLOAD`], and those of `cache` and `server`.
+//! Bounds: [`upstream::MAX_RELAYED`], [`TCP_IDLE`], `wire::MAX_UDP_PAYLOAD`, and those of `cache` and `server`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -30,8 +30,6 @@ pub(crate) use self::reload::{Api, Sources};
 use self::sockets::Sockets;
 use self::zone::Zone;
 use crate::catalog::SharedCatalog;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::dns::{Config, start};
 
 mod cache;
 mod config;
@@ -56,7 +54,6 @@ pub const PORT: u16 = 53;
 /// A TCP connection that asks nothing is closed after this.
 pub const TCP_IDLE: Duration = Duration::from_secs(10);
 
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The cluster DNS address.

@@ -1,8 +1,5 @@
 //! The network of a node: pod network and CNI plugin, Service proxy, NetworkPolicy, DNS and tunnels.
 //!
-//! Internal: programs use the paths that `quorate-node` re-exports (decision 0037). It re-exports [`cni`], [`dns`], [`events`],
-//! [`proxy`] and some modules of [`network`] whole, so a seam in those needs `#[doc(hidden)]`.
-//!
 //! Knows the API through a [`kube::Client`], and the kernel through netlink and `nft`. It knows nothing of the agent, pod
 //! workers or the container runtime. [`events`], [`instruments`], [`outage`] and [`plain_service`] also serve the agent.
 //!
@@ -28,7 +25,6 @@
 
 mod catalog;
 pub mod cni;
-mod compat;
 pub mod dns;
 pub mod events;
 pub mod instruments;

@@ -4,7 +4,7 @@
 //! (what a call of the CNI plugin does).
 //!
 //! Flow: a member's feed of Services, EndpointSlices, Endpoints and Nodes ([`feed`]) → the owner task ([`dataplane`]) → the
-//! `catalog`, which DNS reads → plans of the touched services → one nftables transaction → [`dataplane::Progress`].
+//! `catalog`, which DNS reads → plans of the touched services → one nftables transaction → [`Progress`].
 //!
 //! NetworkPolicies have a task and a table of their own (`enforcer`), and so has encryption (`wireguard`).
 //!
@@ -23,7 +23,7 @@ use quorate_env::{Env, Scope, blocking};
 use tokio::sync::Mutex;
 
 use self::cache::{Cache, Caches};
-use self::dataplane::{Dataplane, Progress, Setup, Stopped};
+use self::dataplane::{Dataplane, Setup, Stopped};
 use self::enforcer::Enforcer;
 use self::foreign::ForeignPods;
 use self::host_check::HostCheck;
@@ -38,8 +38,10 @@ use crate::netlink::{NetlinkError, delete_link, index_of, interface_with, set_up
 use crate::policy::ruleset::Attribution;
 use crate::proxy::family::Family;
 use crate::proxy::nft::{self, NftError};
+use crate::proxy::planner::Viewpoint;
+use crate::proxy::progress::Progress;
 use crate::proxy::ruleset::{self, Constants};
-use crate::proxy::{Viewpoint, source_ranges};
+use crate::proxy::source_ranges;
 use crate::{cni, policy};
 
 mod cache;
@@ -77,8 +79,6 @@ mod watch;
 pub mod wireguard;
 mod witnesses;
 
-pub use crate::compat::network::{catalog, netlink};
-
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("the node has no IPv4 address")]
@@ -112,7 +112,6 @@ pub struct Handle {
     cache: Cache,
     wireguard: Option<wireguard::Handle>,
     /// Where the node enforces policies on another plugin's network.
-    #[doc(hidden)]
     pub foreign_pods: Option<ForeignPods>,
 }
 
@@ -436,7 +435,6 @@ impl Handle {
     }
 
     /// As [`Handle::loaded`], but rules from the cache do not count.
-    #[doc(hidden)]
     pub async fn synced(&self) -> Result<(), Stopped> {
         self.cache.synced().await;
         self.barrier().await?;

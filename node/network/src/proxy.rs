@@ -25,7 +25,7 @@ pub(crate) mod maps;
 pub mod nft;
 pub(crate) mod planner;
 pub(crate) mod presence;
-pub(crate) mod progress;
+pub mod progress;
 pub mod ruleset;
 pub(crate) mod shadow;
 pub(crate) mod source_ranges;
@@ -33,10 +33,3 @@ pub(crate) mod sysctls;
 pub(crate) mod timing;
 pub(crate) mod topology;
 pub(crate) mod weights;
-
-pub use maps::{Chain, Verdict};
-pub use planner::Viewpoint;
-pub use shadow::Owner;
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::proxy::{Backend, Delta, Key, Model, Plan, Value, element, model, plan};

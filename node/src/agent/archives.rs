@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::{Clock, Scope};
+use quorate_node_network::events::{Level, Recorder, node_reference};
 
 use crate::config::Config;
 use crate::containerd::ContainerdError;
-use crate::events::{Level, Recorder, node_reference};
 
 /// Large archives take minutes, and running pods would lose their endpoints with the node's Lease.
 const WAIT_WITH_PODS: Duration = Duration::from_secs(5);

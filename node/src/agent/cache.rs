@@ -14,13 +14,14 @@ use std::time::{Duration, SystemTime};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::durable::{self, Access};
 use quorate_env::{Clock, Scope, blocking};
+use quorate_node_network::events::{Level, Recorder, node_reference};
+use quorate_node_network::plain_service::PlainService;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::events::{Level, Recorder, node_reference};
+use crate::objects::Objects;
 use crate::objects::copies::{self, Copies, Entries};
 use crate::objects::followed::{Kind, Reference};
-use crate::objects::{Objects, PlainService};
 use crate::pod::manager::is_over;
 use crate::pod::shared::Shared;
 use crate::volumes::tmpfs;

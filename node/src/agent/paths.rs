@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::{Env, Scope, blocking};
+use quorate_node_network::events::{Level, Recorder, node_reference};
 
 use crate::agent_config::AgentConfig;
 use crate::config::RuntimeChoice;
-use crate::events::{Level, Recorder, node_reference};
 use crate::kubelet_paths::{self, KUBELET_DIR, MachineLock, POD_LOGS_DIR, PathsError};
 use crate::logs::links;
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::{Env, Scope};
+use quorate_node_network::events::Recorder;
 
 use super::Scopes;
 use super::cache::{self, Snapshot, Writer};
 use super::retry::Patience;
 use super::takeover::{self, Takeover};
 use crate::agent_config::AgentConfig;
-use crate::events::Recorder;
 use crate::eviction;
 use crate::footprint::Footprint;
 use crate::objects::Objects;

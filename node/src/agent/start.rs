@@ -8,6 +8,10 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use quorate_env::{Env, Scope};
+use quorate_node_network::events::Recorder;
+use quorate_node_network::network;
+use quorate_node_network::network::faults::Faults;
+use quorate_node_network::network::foreign::{ForeignPods, ForeignSandbox};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::archives::Importer;
@@ -22,21 +26,18 @@ use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, import_archives};
 use crate::devices::Devices;
-use crate::events::Recorder;
 use crate::fencing::{self, Enforcement};
 use crate::footprint::Footprint;
 use crate::images::{Images, Verifier};
 use crate::logs;
 use crate::machine::NodeResources;
-use crate::network;
-use crate::network::foreign::ForeignPods;
 use crate::objects::Objects;
 use crate::own_node::OwnNode;
-use crate::pod::fields::Allocatable;
 use crate::pod::run::{HostParts, MEASURES_MAX, PodRunner};
 use crate::pod::shared::Shared;
+use crate::pod_spec::fields::Allocatable;
 use crate::registration::Registration;
-use crate::runtime::{CriRuntime, Runtime, RuntimeHealth, Sandbox, SimulatedRuntime};
+use crate::runtime::{CriRuntime, Runtime, RuntimeHealth, SimulatedRuntime};
 use crate::server;
 use crate::volumes::Volumes;
 use crate::volumes::persistent::Persistent;
@@ -82,7 +83,7 @@ pub(super) async fn start(
     let seen = (runtime.clone(), health.clone(), resources.capacity.clone());
     let shared = Arc::new(Shared::new(settings.drain_delay));
     shared.taken.lock().allowed_unsafe_sysctls.clone_from(&settings.pods.allowed_unsafe_sysctls);
-    let faults = network::Faults::default();
+    let faults = Faults::default();
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
             .with_settings(&settings.fleet, &resources)
@@ -226,7 +227,7 @@ async fn start_network(
     let PodRunner { config, env, client, .. } = runner;
     Footprint::of(config, &network).save(&config.root_dir).await;
     if !network.without.policy {
-        network.sandboxes = running_sandboxes(runtime, env).await.into_iter().map(Into::into).collect();
+        network.sandboxes = running_sandboxes(runtime, env).await;
     }
 
     // Our own CNI plugin makes a pod wait for its policies. On another plugin's network the pod's worker does.
@@ -246,11 +247,11 @@ async fn start_network(
     Ok(())
 }
 
-async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<Sandbox> {
+async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<ForeignSandbox> {
     let mut patience = Patience::new("the runtime does not list its pods", env);
     loop {
         match runtime.ready_sandboxes().await {
-            Ok(sandboxes) => return sandboxes,
+            Ok(sandboxes) => return sandboxes.into_iter().map(Into::into).collect(),
             Err(error) => patience.wait(error.to_string()).await,
         }
     }

@@ -6,11 +6,12 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use quorate_env::Scope;
+use quorate_node_network::dns::standby;
+use quorate_node_network::network;
 
 use super::{DRAIN_LIMIT, Held, Machine, PART_LIMIT, Scopes, cache};
 use crate::config::RuntimeChoice;
 use crate::footprint::Footprint;
-use crate::network;
 use crate::pod::manager;
 use crate::registration::SHUTTING_DOWN;
 use crate::runtime::PodObservation;
@@ -58,7 +59,7 @@ pub(super) async fn stop(scopes: &Scopes, held: Held, is_machine_stopping: bool)
     };
     if let Some(machine) = unneeded {
         cache::discard(&machine.config.root_dir).await;
-        crate::dns::standby::dismiss(&machine.config.network_dir()).await;
+        standby::dismiss(&machine.config.network_dir()).await;
     }
     close(&scopes.network).await;
     if let Some(machine) = unneeded {
@@ -104,7 +105,7 @@ async fn farewell(machine: &Machine, pods: &manager::Pods, control: &manager::Co
             control.leave(is_critical, grace).await;
 
             let remaining = pods.all();
-            let mut stopped = remaining.iter().filter(|pod| crate::pod::is_critical(pod) == is_critical);
+            let mut stopped = remaining.iter().filter(|pod| crate::pod_spec::is_critical(pod) == is_critical);
             if stopped
                 .any(|pod| !manager::is_over(pod) && pod.owner_references().iter().any(|it| it.kind != "DaemonSet"))
             {
@@ -139,7 +140,7 @@ async fn has_no_pods(machine: &Machine) -> bool {
 
 async fn remove_network(machine: &Machine) {
     let scope = Scope::root("network-removal");
-    let config = network::Settings { has_static_pods: machine.has_static_pods, ..network::settings(&machine.config) };
+    let config = network::Settings { has_static_pods: machine.has_static_pods, ..machine.config.network_settings() };
     let removal = network::remove(&config, &machine.env, &scope);
     match machine.env.clock.timeout(PART_LIMIT, removal).await {
         Ok(Ok(())) => {}

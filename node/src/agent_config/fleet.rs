@@ -11,7 +11,6 @@ use crate::runtime::cni_config::{STANDARD_BIN_DIR, STANDARD_CONF_DIR};
 use crate::runtime::cri::CniPlaces;
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct FleetSettings {
     /// A CNI plugin that the administrator installs connects the pods.
     pub without_pod_network: bool,

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct NetworkSettings {
     /// Of pod interfaces, and of the network below the tunnels. The default is that of the node's interface.
     pub pod_mtu: Option<u32>,
@@ -14,6 +13,5 @@ pub struct NetworkSettings {
     /// Finds the machine's address. If the node's is gone and this returns another, the agent exits with an error and
     /// leaves its pods running, to be started again with the new address.
     pub detect_address: Option<fn() -> Option<IpAddr>>,
-    #[doc(hidden)]
     pub reverse_tunnel: Option<crate::reverse_tunnel::ReverseTunnel>,
 }

@@ -1,7 +1,6 @@
 //! Where add-ons find the node's files.
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct PathSettings {
     /// Serve `/var/lib/kubelet`, `/var/log/pods` and `/var/log/containers`, unless another node or a kubelet does. A simulated
     /// node never does.

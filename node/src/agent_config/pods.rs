@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct PodSettings {
     /// Pods and a private containerd outlive the agent, unless the machine shuts down.
     pub keep_pods: bool,

@@ -10,8 +10,6 @@ use serde::Deserialize;
 use tokio::sync::watch;
 
 use super::Handle;
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::agent::start_refresh as start;
 
 /// Between two looks at the list; members come and go rarely, and a dead one is noticed by the probes.
 pub const REFRESH_PAUSE: Duration = Duration::from_secs(10);
@@ -40,7 +38,7 @@ impl Answer {
 }
 
 /// Refresh the balancer's members until the scope ends. Each new list goes to `learned` too.
-pub fn start_reporting(handle: Handle, client: Client, learned: watch::Sender<Vec<String>>, env: Env, scope: &Scope) {
+pub fn start(handle: Handle, client: Client, learned: watch::Sender<Vec<String>>, env: Env, scope: &Scope) {
     scope.spawn_lasting_until_cancelled("balancer-refresh", async move {
         loop {
             match env.clock.timeout(REFRESH_DEADLINE, members(&client)).await {

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_env::{Scope, blocking};
+use quorate_node_network::events::{Level, Recorder, node_reference};
 
 use super::{CgroupError, Cgroups, Hierarchy, systemd};
-use crate::events::{Level, Recorder, node_reference};
 
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// An empty file that exists while the node has a reservation.

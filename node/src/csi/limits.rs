@@ -10,6 +10,7 @@ use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{Config, Event};
 use quorate_env::Scope;
+use quorate_node_network::outage;
 use serde_json::Value;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -28,7 +29,7 @@ impl Drivers {
             self.clock.sleep(RETRY).await;
         }
         let api: Api<DynamicObject> = Api::all_with(self.api.kube().clone(), &ApiResource::erase::<CSIDriver>(&()));
-        let events = quorate_reflector::watcher(api, Config::default()).backoff(crate::outage::watch_backoff());
+        let events = quorate_reflector::watcher(api, Config::default()).backoff(outage::watch_backoff());
         let mut events = std::pin::pin!(events);
         let mut tasks: BTreeMap<String, (Duration, DropGuard)> = BTreeMap::new();
         while let Some(event) = events.next().await {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use ipnet::Ipv6Net;
 use quorate_env::{Env, Scope};
+use quorate_node_network::network::ipv6;
 use quorate_node_network::preflight;
 
 use super::Finding;
-use crate::network::ipv6;
 
 const SUBJECT: &str = "IPv6";
 

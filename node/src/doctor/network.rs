@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use quorate_env::{Env, Scope, blocking};
+use quorate_node_network::network::foreign;
 
 use super::Finding;
 use crate::runtime::CriRuntime;
 use crate::runtime::cni_config::{self, CniConfigError, STANDARD_BIN_DIR, STANDARD_CONF_DIR};
 
 /// The flags of a node that decide where its pods' network comes from.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
+#[derive(Clone, Copy, Debug)]
 pub struct NetworkParts<'a> {
     pub without_pod_network: bool,
     pub without_proxy: bool,
@@ -37,7 +37,7 @@ impl NetworkParts<'_> {
             (true, _) => {
                 Finding::good("policies", "NetworkPolicies have no effect unless another program enforces them")
             }
-            (false, true) if !crate::network::foreign::can_filter_bridges() => Finding::warning(
+            (false, true) if !foreign::can_filter_bridges() => Finding::warning(
                 "policies",
                 "the kernel has not loaded br_netfilter, so NetworkPolicies would miss traffic within a bridge",
                 "the node loads the module at its start; make sure that the machine has it",

@@ -10,10 +10,10 @@ use quorate_env::{Clock, blocking};
 
 use crate::config::Config;
 use crate::containerd::{PAUSE_IMAGE, archive_image_names};
+use crate::logs::paths::log_directory;
 use crate::logs::remove::{remove_container_logs, remove_pod_logs};
-use crate::pod::config::log_directory;
 use crate::pod::step::is_live_container;
-use crate::pod::{PodKey, containers, spec};
+use crate::pod_spec::{PodKey, containers, spec};
 use crate::runtime::{ContainerState, Image, Runtime, RuntimeError};
 
 #[derive(Debug)]

@@ -8,21 +8,22 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
+use quorate_node_network::events::{Level, node_reference};
 
 use super::garbage::Garbage;
 use super::monitor::{Breach, Monitor};
-use super::{EvictionOptions, Signal, victim};
-use crate::events::{Level, node_reference};
+use super::victim;
 use crate::instruments::KUBELET;
 use crate::machine::{FileSystem, Levels};
-use crate::pod::PodKey;
 use crate::pod::manager::is_over;
 use crate::pod::memory::Verdict;
 use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
 use crate::pod::storage::LIMIT_SIGNALS;
+use crate::pod_spec::PodKey;
 use crate::runtime::RuntimeError;
 use crate::stats::Collector;
+use crate::thresholds::{EvictionOptions, Signal};
 
 /// A measurement reads a few small files, so it can be frequent enough to act before the kernel's OOM killer does.
 const MEASURE_PERIOD: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_env::clock::Instant;
 
-use super::{EvictionOptions, Signal, Thresholds};
 use crate::machine::{Level, Levels, Pressure};
+use crate::thresholds::{EvictionOptions, Signal, Thresholds};
 
 /// A threshold that has been crossed for at least its grace period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,12 +8,12 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_api::quantity::{Format, Quantity};
 use quorate_api::requests::MEMORY;
 
-use super::Signal;
 use super::monitor::Breach;
 use crate::pod::admission::requests;
-use crate::pod::{PodKey, container, is_critical};
+use crate::pod_spec::{PodKey, container, is_critical};
 use crate::runtime::Disk;
 use crate::stats::PodStats;
+use crate::thresholds::Signal;
 
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 

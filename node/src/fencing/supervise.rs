@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_env::blocking;
 use quorate_env::durable::{self, Access};
+use quorate_node_network::events::{Level, Recorder, node_reference};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
@@ -15,7 +16,6 @@ use super::Shared;
 use super::watchdog::{self, TICK, Table, boottime};
 use crate::cgroup::Cgroups;
 use crate::config::Config;
-use crate::events::{Level, Recorder, node_reference};
 
 /// Lists the cgroups of marked pods, for an agent that starts after both its predecessor and the watchdog were killed.
 const RECORD_FILE: &str = "fenced-cgroups.json";

@@ -31,7 +31,6 @@ const BUSY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// How simulated nodes reach the API.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub enum Access {
     /// With the fleet's client, as its user.
     #[default]

@@ -13,10 +13,10 @@ use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::Event;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
+use quorate_node_network::network::member_feed::{self, Frames};
+use quorate_node_network::outage::{long_watch, watch_backoff};
 use tokio::sync::{Notify, mpsc};
 
-use crate::network::member_feed::{self, Frames};
-use crate::outage::{long_watch, watch_backoff};
 use crate::own_node::{self, Publisher};
 
 /// The least time between two counts of the nodes that have a change.

@@ -390,7 +390,7 @@ impl Membership {
         let configured = &self.0.joining.members;
         balancer.learn(&[configured.clone(), self.record().further_members(configured)].concat());
         let (learned, mut changes) = watch::channel(Vec::new());
-        refresh::start_reporting(balancer, client, learned, env.clone(), scope);
+        refresh::start(balancer, client, learned, env.clone(), scope);
         let (this, clock) = (self.clone(), env.clock.clone());
         scope.spawn_until_cancelled("remember-members", async move {
             while changes.changed().await.is_ok() {

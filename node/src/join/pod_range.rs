@@ -13,7 +13,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 impl Membership {
     /// Resolves once the present range was `refused` and another one is stored. The agent must then restart.
-    #[doc(hidden)]
     pub fn replace_refused_range(&self, refused: Arc<Notify>, env: &Env) -> BoxFuture<'static, ()> {
         let old = self.network().pod_cidr;
         let membership = self.clone();

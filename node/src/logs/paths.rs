@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use crate::pod_spec::PodKey;
 
-pub fn log_directory(root: &Path, key: &PodKey) -> PathBuf {
+pub(crate) fn log_directory(root: &Path, key: &PodKey) -> PathBuf {
     root.join(format!("{}_{}_{}", key.namespace, key.name, key.uid))
 }
 
 /// Relative to the pod's log directory.
-pub fn log_path(container: &str, attempt: u32) -> String {
+pub(crate) fn log_path(container: &str, attempt: u32) -> String {
     format!("{container}/{attempt}.log")
 }

@@ -17,6 +17,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Resource};
 use parking_lot::Mutex;
 use quorate_env::Scope;
+use quorate_node_network::outage;
 use tokio::sync::Notify;
 
 /// Objects that are watched at the same time; changes of further ones are seen when their pods look by themselves.
@@ -155,7 +156,7 @@ impl Followed {
     async fn run_for_bundles(self, reference: Reference) {
         let api: Api<PartialObjectMeta<ClusterTrustBundle>> = Api::all(self.client.clone());
         let mut events = std::pin::pin!(
-            quorate_reflector::watcher(api, watcher::Config::default()).backoff(crate::outage::watch_backoff())
+            quorate_reflector::watcher(api, watcher::Config::default()).backoff(outage::watch_backoff())
         );
         while let Some(event) = events.next().await {
             match event {
@@ -173,7 +174,7 @@ impl Followed {
     {
         let api: Api<PartialObjectMeta<K>> = Api::namespaced(self.client.clone(), &reference.namespace);
         let only = watcher::Config::default().fields(&format!("metadata.name={}", reference.name));
-        let mut events = std::pin::pin!(quorate_reflector::watcher(api, only).backoff(crate::outage::watch_backoff()));
+        let mut events = std::pin::pin!(quorate_reflector::watcher(api, only).backoff(outage::watch_backoff()));
         let (mut known, mut listed) = (None, None);
         let mut is_first = true;
         while let Some(event) = events.next().await {

@@ -11,11 +11,11 @@ use quorate_api::requests::{AmountError, CPU, HostPort, MEMORY, PODS, Resources,
 use serde_json::{Map, Value, json};
 
 use super::config::wants_strict_groups;
-use super::fields::Allocatable;
-use super::{Qos, containers, is_critical, qos, spec};
 use crate::huge_pages;
 use crate::machine::Pressure;
+use crate::pod_spec::fields::Allocatable;
 use crate::pod_spec::resources::from_claim;
+use crate::pod_spec::{Qos, containers, is_critical, qos, spec};
 
 const OS: &str = "linux";
 const OS_LABEL: &str = "kubernetes.io/os";
@@ -315,7 +315,6 @@ fn sysctl_namespace(name: &str) -> Option<&'static str> {
 }
 
 /// Parses one entry of `--allowed-unsafe-sysctls`.
-#[doc(hidden)]
 pub fn sysctl_pattern(text: &str) -> Result<String, String> {
     let pattern = text.replace('/', ".");
     let prefix = pattern.strip_suffix('*').unwrap_or(&pattern);

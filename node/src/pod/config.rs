@@ -5,8 +5,8 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, ResourceRequirements};
 
-use super::expansion::{Budget, expand};
-use super::{ContainerKind, PodKey, Qos, host_network};
+use crate::pod_spec::expansion::{Budget, expand};
+use crate::pod_spec::{self, ContainerKind, PodKey, Qos, host_network};
 use crate::proto;
 use crate::runtime::{
     ANNOTATION_GRACE, ANNOTATION_IMAGE, ANNOTATION_KIND, ANNOTATION_MESSAGE_FILE, ANNOTATION_RESTART_POLICY, Image,
@@ -20,10 +20,8 @@ pub(super) mod user_namespace;
 pub use security::ConfigError;
 pub(super) use security::wants_strict_groups;
 
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::pod::{ContainerContext, SandboxContext, container_config, resources, sandbox_config};
-pub use crate::logs::paths::{log_directory, log_path};
-pub use crate::pod_spec::resources::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
+use crate::logs::paths::{log_directory, log_path};
+use crate::pod_spec::resources::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
 
 /// Host names are cut to what the kernel takes.
 const HOSTNAME_MAX: usize = 63;
@@ -67,7 +65,7 @@ pub(crate) fn for_sandbox(
     context: &SandboxInput<'_>,
 ) -> Result<proto::PodSandboxConfig, ConfigError> {
     let key = PodKey::of(pod);
-    let spec = super::spec(pod);
+    let spec = pod_spec::spec(pod);
     let as_fqdn = spec.set_hostname_as_fqdn == Some(true);
     let hostname = match domain_name(pod, context.domain) {
         // Containers on the host's network keep its name: they share its UTS namespace.
@@ -76,7 +74,7 @@ pub(crate) fn for_sandbox(
         Some(_) | None => hostname(pod),
     };
     let mut annotations = shortest(pod.metadata.annotations.as_ref());
-    annotations.insert(ANNOTATION_GRACE.into(), super::spec_grace(pod).as_secs().to_string());
+    annotations.insert(ANNOTATION_GRACE.into(), pod_spec::spec_grace(pod).as_secs().to_string());
     let mut labels = shortest(pod.metadata.labels.as_ref());
     labels.extend(labels_of(&key));
     labels.insert(LABEL_NODE.into(), context.node.to_owned());
@@ -124,7 +122,7 @@ fn labels_of(key: &PodKey) -> [(String, String); 3] {
 
 fn port_mappings(pod: &Pod) -> Vec<proto::PortMapping> {
     let mut mappings = Vec::new();
-    for (_, container) in super::containers(pod) {
+    for (_, container) in pod_spec::containers(pod) {
         for port in container.ports.iter().flatten() {
             let protocol = match port.protocol.as_deref() {
                 Some("UDP") => proto::Protocol::Udp,
@@ -176,7 +174,7 @@ pub(crate) fn for_container(
     let named = container.image.clone().unwrap_or_default();
     let mut labels: BTreeMap<String, String> = labels_of(&key).into();
     labels.insert(LABEL_CONTAINER_NAME.into(), container.name.clone());
-    let policy = super::container_restart_policy(pod, context.kind, container);
+    let policy = pod_spec::container_restart_policy(pod, context.kind, container);
     let mut annotations = BTreeMap::from([
         (ANNOTATION_IMAGE.to_owned(), named.clone()),
         (ANNOTATION_KIND.to_owned(), context.kind.as_str().to_owned()),

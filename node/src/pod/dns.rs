@@ -4,9 +4,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::host_network;
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::pod::dns_config;
+use crate::pod_spec::{self, host_network};
 use crate::proto::DnsConfig;
 
 /// What the resolver library of a container may be given.
@@ -24,7 +22,7 @@ pub struct ClusterDns {
 
 /// By the pod's policy; `host` is the text of the machine's own `resolv.conf`.
 pub(crate) fn resolver_config(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
-    let spec = super::spec(pod);
+    let spec = pod_spec::spec(pod);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     let cluster_first = policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && !host_network(pod));
     let mut config = match policy {

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, EnvFromSource, EnvVarSource, FileKeySelector, Pod};
+use quorate_node_network::plain_service::PlainService;
 
-use super::expansion::{Budget, TooLong, expand};
-use super::fields::{self, Addresses, Allocatable, FieldError};
-use crate::objects::{ObjectError, Objects, PlainService};
+use crate::objects::{ObjectError, Objects};
+use crate::pod_spec::expansion::{Budget, TooLong, expand};
+use crate::pod_spec::fields::{self, Addresses, Allocatable, FieldError};
 use crate::volumes::{ReadError, Volumes};
 
 #[derive(Debug, thiserror::Error)]

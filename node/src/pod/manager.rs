@@ -15,6 +15,8 @@ use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::Event;
 use parking_lot::RwLock;
 use quorate_env::{Scope, blocking};
+use quorate_node_network::events::Level;
+use quorate_node_network::outage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{self, Refusal};
@@ -23,16 +25,13 @@ use super::run::PodRunner;
 use super::shared::Shared;
 use super::starts::Starts;
 use super::worker::{self, Desired, Handle};
-use super::{PodKey, is_critical};
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::pod::start;
 use crate::config::RuntimeChoice;
 use crate::devices::Devices;
-use crate::events::Level;
 use crate::instruments::KUBELET;
 use crate::machine;
 use crate::own_node::OwnNode;
 use crate::pod_spec::origin::{is_mirror, is_static};
+use crate::pod_spec::{PodKey, is_critical};
 use crate::runtime::{ContainerState, PodObservation, RuntimeError};
 use crate::seats;
 
@@ -186,8 +185,8 @@ impl Manager {
             None => {
                 let api: Api<Pod> = Api::all(self.runner.client.clone());
                 let selector = format!("spec.nodeName={}", self.runner.config.name);
-                let watch = quorate_reflector::lean_watcher(api, crate::outage::long_watch().fields(&selector))
-                    .backoff(crate::outage::watch_backoff());
+                let watch = quorate_reflector::lean_watcher(api, outage::long_watch().fields(&selector))
+                    .backoff(outage::watch_backoff());
                 let mut awaits_api = self.shared.awaits_api.subscribe();
                 let once_online = async move {
                     drop(awaits_api.wait_for(|awaits| !awaits).await);

@@ -11,7 +11,8 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::admission::Refusal;
 use super::step::{Action, KillReason, Work};
-pub use crate::pod_spec::state::Cause;
+use crate::pod_spec;
+use crate::pod_spec::state::Cause;
 
 /// Delay before the second restart of a container, or the second pull of its image.
 pub const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
@@ -186,7 +187,7 @@ impl Memory {
 
     /// A new image is likely the fix for what failed, so its container starts over without a delay.
     pub(super) fn note_images(&mut self, pod: &Pod) {
-        for (_, spec) in super::containers(pod) {
+        for (_, spec) in pod_spec::containers(pod) {
             if self.images.insert(spec.name.clone(), spec.image.clone()).is_some_and(|old| old != spec.image) {
                 self.backoffs.remove(&spec.name);
                 self.started(&spec.name);

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, ResourceRequirements};
 
-use super::step::reported_status;
 use crate::pod_spec::resources::{Amounts, inherit};
+use crate::pod_spec::state::reported_status;
 use crate::runtime::{ContainerState, PodObservation};
 
 #[derive(Clone, Debug, Default, PartialEq)]

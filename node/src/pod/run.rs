@@ -9,29 +9,31 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::api::{Api, DeleteParams, Preconditions};
 use quorate_env::{Env, blocking};
+use quorate_node_network::events::{Level, Recorder};
+use quorate_node_network::network::foreign;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::config::{self, ContainerInput, SandboxInput};
 use super::dns::{ClusterDns, resolver_config};
 use super::environment::{Sources, environment};
-use super::fields::{Addresses, Allocatable, check_quantities};
-use super::memory::Cause;
 use super::step::Action;
-use super::{ContainerKind, PodKey, field_path, host_network, qos};
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::devices::Devices;
-use crate::events::{Level, Recorder};
 use crate::fencing::Enforcement;
 use crate::images::Images;
 use crate::instruments::{KUBELET, Timer};
 use crate::logs::links::{self, Link};
+use crate::logs::paths::log_directory;
 use crate::logs::remove::remove_container_logs;
 use crate::objects::Objects;
+use crate::pod_spec::fields::{Addresses, Allocatable, check_quantities};
+use crate::pod_spec::state::Cause;
+use crate::pod_spec::{self, ContainerKind, PodKey, field_path, host_network, qos};
 use crate::proto::{self, PodSandboxConfig};
 use crate::runtime::{PodObservation, Runtime, RuntimeError};
-use crate::volumes::{SetUpFailure, Volumes, with_causes};
+use crate::volumes::{SetUpError, Volumes, with_causes};
 
 mod devices;
 mod files;
@@ -45,9 +47,6 @@ mod simulated;
 
 pub(crate) use kill::BeforeSignal;
 pub use measure::MEASURES_MAX;
-
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::pod::Runner;
 
 /// Pause after work that failed and has no back-off of its own, before the next step may ask for it again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
@@ -70,7 +69,7 @@ pub(crate) struct PodRunner {
     pub host: Option<HostParts>,
     pub node: Allocatable,
     pub fencing: Enforcement,
-    pub foreign_pods: Option<crate::network::foreign::ForeignPods>,
+    pub foreign_pods: Option<foreign::ForeignPods>,
     pub devices: Arc<Devices>,
 }
 
@@ -240,8 +239,8 @@ impl PodRunner {
             self.events.pod(&at.pod, Level::Warning, "FailedCreatePodContainer", message.clone());
             return Outcome::VolumesFailed { message };
         }
-        let report = |error: &SetUpFailure| self.events.pod(&at.pod, Level::Warning, "FailedMount", error.to_string());
-        match host.volumes.set_up_all(&at.pod, &self.addresses(at), &at.ending, &report).await {
+        let report = |error: &SetUpError| self.events.pod(&at.pod, Level::Warning, "FailedMount", error.to_string());
+        match host.volumes.set_up(&at.pod, &self.addresses(at), &at.ending, &report).await {
             Ok(()) => Outcome::VolumesMounted,
             Err(error) => Outcome::VolumesFailed { message: error.to_string() },
         }
@@ -258,7 +257,7 @@ impl PodRunner {
 
     async fn unmount_volumes(&self, at: &Situation) -> Outcome {
         let Some(host) = &self.host else { return Outcome::VolumesUnmounted };
-        match host.volumes.tear_down_all(&at.key().uid).await {
+        match host.volumes.tear_down(&at.key().uid).await {
             Ok(()) => {
                 host.cgroups.remove(&at.pod).await;
                 let removed = Box::pin(self.remove_image_volumes(&at.key().uid)).await;
@@ -278,7 +277,7 @@ impl PodRunner {
         if let Some(container) = container.filter(|container| removed.is_ok() && container.started_at.is_some())
             && self.host.is_some()
         {
-            let logs = config::log_directory(&self.config.pod_logs_dir(), &at.key());
+            let logs = log_directory(&self.config.pod_logs_dir(), &at.key());
             remove_container_logs(&logs, &container.name, container.attempt).await;
         }
         done(removed)
@@ -350,7 +349,7 @@ impl PodRunner {
         {
             return failed(format!("{}: {error}", sandbox.log_directory), false);
         }
-        match self.runtime.run_pod_sandbox(sandbox, handler).await {
+        match self.runtime.run_sandbox(sandbox, handler).await {
             Ok(_id) => Outcome::Done,
             Err(error) if error.to_string().contains("no runtime for") => failed(
                 format!(
@@ -364,7 +363,7 @@ impl PodRunner {
 
     async fn start_container(&self, at: &Situation, start: &Start<'_>) -> Outcome {
         let name = start.name;
-        let Some((_, spec)) = super::container(&at.pod, name) else { return Outcome::StartAbandoned };
+        let Some((_, spec)) = pod_spec::container(&at.pod, name) else { return Outcome::StartAbandoned };
         let field = field_path(&at.pod, name);
         let image = tokio::select! {
             () = at.ending.cancelled() => return Outcome::StartAbandoned,
@@ -401,7 +400,7 @@ impl PodRunner {
         if at.ending.is_cancelled() {
             return Outcome::StartAbandoned;
         }
-        let id = match Box::pin(self.runtime.create_in_sandbox(start.sandbox_id, container, sandbox)).await {
+        let id = match Box::pin(self.runtime.create_container(start.sandbox_id, container, sandbox)).await {
             Ok(id) => id,
             Err(error) => return failed(Cause::CreateContainerError, error.to_string()),
         };
@@ -450,7 +449,7 @@ impl PodRunner {
         self.events.container(&at.pod, field, Level::Warning, "FailedPostStartHook", "PostStartHook failed");
         let text = "FailedPostStartHook";
         self.events.container(&at.pod, field, Level::Normal, "Killing", text);
-        if let Err(error) = self.runtime.stop_container(id, super::spec_grace(&at.pod)).await {
+        if let Err(error) = self.runtime.stop_container(id, pod_spec::spec_grace(&at.pod)).await {
             tracing::warn!(%error, "a container whose postStart hook failed is not stopped");
         }
         Outcome::StartFailed { cause: Cause::PostStartHookError, message }
@@ -549,7 +548,7 @@ impl PodRunner {
             if let Err(error) = host.volumes.remove_pod_dir(&key.uid).await {
                 return Outcome::Failed { message: error.to_string() };
             }
-            let logs = config::log_directory(&self.config.pod_logs_dir(), &key);
+            let logs = log_directory(&self.config.pod_logs_dir(), &key);
             // A directory whose name is too long was never made.
             if let Err(error) = tokio::fs::remove_dir_all(&logs).await
                 && !matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::InvalidFilename)

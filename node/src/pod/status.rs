@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::step::{Course, Input, Views, course};
-use super::{ContainerKind, RestartPolicy, host_network, restart_policy};
+use crate::pod_spec::{self, ContainerKind, RestartPolicy, host_network, restart_policy};
 
 mod conditions;
 mod containers;
@@ -28,7 +28,7 @@ pub fn status(input: &Input<'_>, host: &Host) -> PodStatus {
         phase: Some(phase.to_owned()),
         observed_generation: input.pod.metadata.generation,
         start_time: old.start_time.clone().or(Some(Time(input.now))),
-        qos_class: old.qos_class.clone().or_else(|| Some(super::qos(input.pod).as_str().to_owned())),
+        qos_class: old.qos_class.clone().or_else(|| Some(pod_spec::qos(input.pod).as_str().to_owned())),
         host_ip: host.addresses.first().map(ToString::to_string),
         host_ips: some(host.addresses.iter().map(|ip| HostIP { ip: ip.to_string() }).collect()),
         init_container_statuses: some(containers::statuses(

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::memory::{Deletion, Memory, START_RETRY, VolumeState, after};
-use super::{ContainerKind, RestartPolicy, grace, restart_policy};
+use crate::pod_spec::{ContainerKind, RestartPolicy, grace, restart_policy};
 use crate::runtime::{Container, ContainerState, PodObservation, Sandbox};
 
 mod end;
@@ -19,7 +19,7 @@ mod view;
 
 pub use view::{View, Views, hook_runs};
 
-pub use crate::pod_spec::state::{ProbeState, reported_status};
+use crate::pod_spec::state::ProbeState;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {

@@ -9,9 +9,11 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::memory::{Cause, Memory, Verdict, VolumeState};
+use super::memory::{Memory, Verdict, VolumeState};
 use super::status::{Host, status};
-use super::step::{Action, Input, ProbeState, Work, is_cut_off, step};
+use super::step::{Action, Input, Work, is_cut_off, step};
+use crate::pod_spec;
+use crate::pod_spec::state::{Cause, ProbeState};
 use crate::runtime::{Container, ContainerState, PodObservation, Sandbox};
 
 pub(super) struct World {
@@ -165,7 +167,7 @@ impl World {
     fn start(&mut self, name: &str, sandbox_id: &str, attempt: u32) {
         let id = self.id();
         *self.starts.entry(name.to_owned()).or_default() += 1;
-        let (_, spec) = super::container(&self.pod, name).unwrap();
+        let (_, spec) = pod_spec::container(&self.pod, name).unwrap();
         self.observed.containers.push(Container {
             id,
             sandbox_id: sandbox_id.to_owned(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 use quorate_api::quantity::Quantity;
 
-use super::{ContainerKind, containers};
+use crate::pod_spec::{ContainerKind, containers};
 
 const RESOURCE: &str = "ephemeral-storage";
 const ON_DISK: &str = "";

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
+use quorate_node_network::events::Level;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -18,16 +19,14 @@ use super::run::{Outcome, PodRunner, Situation};
 use super::shared::Shared;
 use super::status::{Host, status};
 use super::step::{
-    Action, Course, Input, ProbeState, Views, Work, course, deadline, hook_runs, is_cut_off, is_live_container, step,
+    Action, Course, Input, Views, Work, course, deadline, hook_runs, is_cut_off, is_live_container, step,
 };
 use super::storage::Limits;
-use super::{PodKey, container, is_critical};
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::pod::spawn;
 use crate::devices::Devices;
-use crate::events::Level;
 use crate::objects::followed::Interest;
 use crate::pod_spec::origin::is_static;
+use crate::pod_spec::state::ProbeState;
+use crate::pod_spec::{PodKey, container, is_critical};
 use crate::probes::Prober;
 use crate::runtime::{PodObservation, Runtime};
 use crate::volumes::Volumes;
@@ -454,7 +453,7 @@ impl Worker {
         let (addresses, pod, outcomes) = (self.runner.addresses(at), at.pod.clone(), self.outcomes_in.clone());
         self.memory.busy.insert(Work::Volumes, None);
         self.scope.spawn_until_cancelled("refresh", async move {
-            let outcome = match host.volumes.refresh_all(&pod, &addresses).await {
+            let outcome = match host.volumes.refresh(&pod, &addresses).await {
                 Ok(()) => Outcome::VolumesMounted,
                 Err(error) => {
                     tracing::debug!(%error, "content of volumes not refreshed");

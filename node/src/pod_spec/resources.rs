@@ -6,14 +6,14 @@ use k8s_openapi::api::core::v1::{ContainerExtendedResourceRequest, Pod, Resource
 use quorate_api::quantity::Quantity;
 
 /// The kernel's scheduling period for processor quotas, in microseconds.
-pub const CPU_PERIOD_US: i64 = 100_000;
+pub(crate) const CPU_PERIOD_US: i64 = 100_000;
 const CPU_QUOTA_MIN_US: i64 = 1000;
 const CPU_SHARES_MIN: i64 = 2;
 const CPU_SHARES_PER_CORE: i64 = 1024;
 
 /// What one container asks for and may use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Amounts {
+pub(crate) struct Amounts {
     pub cpu_request_milli: Option<i64>,
     pub cpu_limit_milli: Option<i64>,
     pub memory_request: Option<i64>,
@@ -21,7 +21,7 @@ pub struct Amounts {
 }
 
 impl Amounts {
-    pub fn of(requirements: Option<&ResourceRequirements>) -> Self {
+    pub(crate) fn of(requirements: Option<&ResourceRequirements>) -> Self {
         let Some(requirements) = requirements else { return Self::default() };
         let get = |list: &Option<BTreeMap<String, _>>, name: &str| {
             let quantity: &k8s_openapi::apimachinery::pkg::api::resource::Quantity = list.as_ref()?.get(name)?;
@@ -50,11 +50,11 @@ pub(crate) fn from_claim(pod: &Pod) -> impl Iterator<Item = &ContainerExtendedRe
     claim.into_iter().flat_map(|claim| &claim.request_mappings)
 }
 
-pub fn cpu_shares(milli: i64) -> i64 {
+pub(crate) fn cpu_shares(milli: i64) -> i64 {
     (milli.saturating_mul(CPU_SHARES_PER_CORE) / 1000).max(CPU_SHARES_MIN)
 }
 
-pub fn cpu_quota(milli: i64) -> i64 {
+pub(crate) fn cpu_quota(milli: i64) -> i64 {
     if milli <= 0 { 0 } else { (milli.saturating_mul(CPU_PERIOD_US) / 1000).max(CPU_QUOTA_MIN_US) }
 }
 

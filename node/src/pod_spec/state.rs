@@ -43,7 +43,7 @@ pub(crate) fn has_run(pod: &Pod) -> bool {
     lists.flatten().flatten().any(|own| own.container_id.is_some())
 }
 
-pub fn reported_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
+pub(crate) fn reported_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     let status = pod.status.as_ref()?;
     [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]
         .into_iter()

@@ -13,8 +13,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::check::shown;
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::probes::get;
 use crate::trust::{Trust, client_config};
 
 /// A check sends at most this many requests while it follows redirects.

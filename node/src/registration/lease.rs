@@ -13,11 +13,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, Owne
 use kube::Resource;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use quorate_env::Backoff;
+use quorate_node_network::outage::lease_delay;
 use quorate_reflector::client::typed;
 
 use self::stream::Stream;
 use super::{RETRY_INITIAL, RETRY_MAX, Registration};
-use crate::outage::lease_delay;
 use crate::seats;
 
 const LEASE_PERIOD: Duration = Duration::from_secs(10);

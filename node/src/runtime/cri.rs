@@ -306,7 +306,7 @@ impl CriRuntime {
         read().await
     }
 
-    pub(crate) async fn run_pod_sandbox(
+    pub(crate) async fn run_sandbox(
         &self,
         config: proto::PodSandboxConfig,
         runtime_handler: String,
@@ -325,7 +325,7 @@ impl CriRuntime {
         gone_is_done(self.call(SANDBOX_LIMIT, self.runtime.clone().remove_pod_sandbox(request)).await)
     }
 
-    pub(crate) async fn create_in_sandbox(
+    pub(crate) async fn create_container(
         &self,
         sandbox_id: &str,
         config: proto::ContainerConfig,

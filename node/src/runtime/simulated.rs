@@ -153,7 +153,7 @@ impl SimulatedRuntime {
         Ok(pods)
     }
 
-    pub(crate) async fn run_pod_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {
+    pub(crate) async fn run_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {
         let metadata = config.metadata.unwrap_or_default();
         let host_network = config
             .linux
@@ -204,7 +204,7 @@ impl SimulatedRuntime {
         Ok(())
     }
 
-    pub(crate) async fn create_in_sandbox(
+    pub(crate) async fn create_container(
         &self,
         sandbox_id: &str,
         config: proto::ContainerConfig,
@@ -294,7 +294,7 @@ impl SimulatedRuntime {
         Ok(self.state.lock().images.get(name).map(|name| image(name)))
     }
 
-    pub(crate) async fn pull(&self, name: &str, _auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
+    pub async fn pull(&self, name: &str, _auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
         if name.contains(MISSING_IMAGE) {
             return Err(RuntimeError::NotFound(format!("failed to resolve reference \"{name}\": not found")));
         }

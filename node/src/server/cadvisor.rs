@@ -19,7 +19,7 @@ use super::exposition::{self, Family, GAUGE, labels};
 use super::{Node, Refusal, Sources};
 use crate::cgroup::{Cgroups, Sample, Sampler};
 use crate::machine::Capacity;
-use crate::pod::host_network;
+use crate::pod_spec::host_network;
 use crate::runtime::{ContainerState, Runtime, Usage};
 use crate::stats::{interfaces, node_usage};
 

@@ -10,10 +10,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{ContainerPath, Node, Refusal, find};
+use crate::logs::paths::{log_directory, log_path};
 use crate::logs::{self, CHUNKS_MAX, Options};
-use crate::pod::PodKey;
-use crate::pod::config::{log_directory, log_path};
 use crate::pod::manager::is_over;
+use crate::pod_spec::PodKey;
+use crate::pod_spec::state::reported_status;
 use crate::runtime::{Container, ContainerState, PodObservation, RuntimeError};
 
 #[derive(Debug, Default, Deserialize)]
@@ -66,7 +67,7 @@ pub(super) async fn container_logs(
 ) -> Result<Response, Refusal> {
     let pod = find(&node, &namespace, &name)?;
     let options = query.options(node.env.clock.wall())?;
-    if crate::pod::container(&pod, &container).is_none() {
+    if crate::pod_spec::container(&pod, &container).is_none() {
         return Err(Refusal::not_found(format!("container \"{container}\" not found in pod \"{name}\"")));
     }
     let key = PodKey::of(&pod);
@@ -136,13 +137,13 @@ async fn choose(node: &Node, key: &PodKey, name: &str, previous: bool) -> Result
 
 fn waiting_reason(node: &Node, key: &PodKey, name: &str) -> Option<String> {
     let pod = node.pods.find(&key.namespace, &key.name);
-    let status = pod.as_ref().and_then(|pod| crate::pod::step::reported_status(pod, name));
+    let status = pod.as_ref().and_then(|pod| reported_status(pod, name));
     status?.state.as_ref()?.waiting.as_ref()?.reason.clone()
 }
 
 fn last_terminated_id(node: &Node, key: &PodKey, name: &str) -> Option<String> {
     let pod = node.pods.find(&key.namespace, &key.name);
-    let status = pod.as_ref().and_then(|pod| crate::pod::step::reported_status(pod, name));
+    let status = pod.as_ref().and_then(|pod| reported_status(pod, name));
     status?.last_state.as_ref()?.terminated.as_ref()?.container_id.clone()
 }
 

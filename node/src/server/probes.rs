@@ -6,7 +6,7 @@ use prometheus::DEFAULT_BUCKETS;
 
 use super::Node;
 use super::exposition::{self, COUNTER, Family, HISTOGRAM, labels};
-use crate::pod::PodKey;
+use crate::pod_spec::PodKey;
 use crate::probes::tally;
 
 pub(super) async fn metrics(State(node): State<Node>) -> Response {

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use super::places::Place;
 use super::{ContainerPath, Node, Refusal, find};
-use crate::pod::PodKey;
+use crate::pod_spec::PodKey;
 use crate::runtime::{ContainerState, RuntimeError, Streams};
 
 /// The runtime's streaming server connects and answers within it; what then passes may take as long as it likes.

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use super::{Node, Refusal};
 use crate::machine::{FileSystem, Levels, memory_use};
-use crate::pod::config::Amounts;
-use crate::pod::{PodKey, container};
+use crate::pod_spec::resources::Amounts;
+use crate::pod_spec::{PodKey, container};
 use crate::runtime::{Disk, Usage};
 use crate::stats::interfaces::{self, Interface};
 use crate::stats::{Collector, PodStats, node_usage};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Node;
 use super::exposition::{Family, GAUGE, labels};
-use crate::pod::PodKey;
+use crate::pod_spec::PodKey;
 use crate::volumes::Volumes;
 use crate::volumes::persistent::VolumeUsage;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Resource, ResourceExt};
+use quorate_node_network::events::{Level, node_reference};
 use serde_json::json;
 
-use crate::events::{Level, node_reference};
 use crate::own_node::OwnNode;
 use crate::pod::manager::is_over;
 use crate::pod::run::PodRunner;

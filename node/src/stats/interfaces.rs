@@ -1,6 +1,6 @@
 //! The traffic of the network interfaces in a process's network namespace.
 
-use crate::network::link::HOST_PREFIX;
+use quorate_node_network::network::link::HOST_PREFIX;
 
 /// Loopback, and the node's ends of pods' links, whose traffic the pods report.
 const IGNORED_PREFIXES: [&str; 3] = ["lo", "veth", HOST_PREFIX];

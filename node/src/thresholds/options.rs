@@ -7,7 +7,6 @@ use super::{Signal, Thresholds};
 
 /// The defaults are the kubelet's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EvictionOptions {
     /// Thresholds that evict only after they have been crossed for their grace period.
     pub soft: Thresholds,

@@ -92,7 +92,7 @@ impl Volumes {
         Ok(listed.map_err(|source| failed(&first.name, source))??)
     }
 
-    pub(crate) fn container_mounts(
+    pub fn container_mounts(
         &self,
         pod: &Pod,
         container: &ContainerSpec,

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope, blocking};
 pub(crate) use quorate_local_volumes::volume::VolumeId;
+use quorate_node_network::events::Recorder;
 use quorate_reflector::client::{Client, Resource};
 
 use self::claim::Bound;
@@ -23,10 +24,9 @@ pub(crate) use self::monitor::VolumeUsage;
 pub(crate) use self::record::is_released_link;
 use self::record::{Key, Record, Stored};
 use self::space::Space;
-use super::{Failure, SetUpFailure, mount_table};
+use super::{Failure, SetUpError, mount_table};
 use crate::config::{Config, RuntimeChoice};
 use crate::csi::Drivers;
-use crate::events::Recorder;
 use crate::locks::Locks;
 use crate::objects::Objects;
 use crate::own_node::OwnNode;
@@ -135,7 +135,7 @@ fn checked(name: &str) -> Result<&str, PersistentError> {
 }
 
 /// For a simulated node: refuses the claims that a real node would refuse without looking at the machine.
-pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -> Result<(), SetUpFailure> {
+pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -> Result<(), SetUpError> {
     let api = Client::new(objects.client(), env.clone());
     for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
         let is_foreign = |bound: &Bound| {
@@ -145,7 +145,7 @@ pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -
         if let Some(cause) =
             resolved.map_or_else(Some, |bound| bound.filter(is_foreign).map(|_| PersistentError::NoPlugin))
         {
-            return Err(SetUpFailure { volume: volume.name.clone(), source: failure(pod, volume, cause) });
+            return Err(SetUpError { volume: volume.name.clone(), source: failure(pod, volume, cause) });
         }
     }
     Ok(())

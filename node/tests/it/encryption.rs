@@ -1,5 +1,4 @@
 //! WireGuard between nodes. `n1` and `n2` use the kernel's if it has one, and `n3` always runs it in user space.
-#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use serde_json::json;
 

@@ -1,5 +1,4 @@
 //! A machine room in network namespaces: a switch, nodes with the real network part, pods that are bare namespaces.
-#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -13,9 +12,10 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 use quorate_env::{Env, Scope};
-use quorate_node::cni::plugin_main;
-use quorate_node::dns;
-use quorate_node::network::{CniConfig, Config, Handle, Network};
+use quorate_node_network::cni::plugin_main;
+use quorate_node_network::dns;
+use quorate_node_network::network::faults::Faults;
+use quorate_node_network::network::{self, CniConfig, Handle, Settings, Without, wireguard};
 use serde_json::{Value, json};
 
 use crate::api::FakeApi;
@@ -146,23 +146,27 @@ impl Room {
         );
         let dir = tempfile::tempdir().expect("a directory for the node");
         let config = node_config(number, address, dir.path());
-        let agent = Agent::start(&namespace, config, self.api.clone(), None);
+        let agent = Agent::start(&namespace, config, self.api.clone());
         Node { agent: Some(agent), namespace, address, dir, number }
     }
 }
 
-fn node_config(number: u8, address: Ipv4Addr, dir: &Path) -> Config {
-    Config {
+fn node_config(number: u8, address: Ipv4Addr, dir: &Path) -> Settings {
+    Settings {
         node: format!("n{number}"),
         addresses: vec![address],
+        ipv6_address: None,
+        ipv6_only: false,
         pod_cidr: None,
         service_cidr: Some("10.96.0.0/16".parse().unwrap()),
-        dns: Some(dns::Config {
-            address: DNS,
+        dns: Some(dns::Settings {
+            address: DNS.into(),
             domain: "cluster.local".into(),
             upstreams: vec!["172.31.0.1:53".parse().unwrap()],
         }),
-        proxy: true,
+        dns_standby: false,
+        encryption: wireguard::Settings::default(),
+        without: Without::default(),
         state_dir: dir.join("network"),
         cni: CniConfig {
             binary: "/proc/self/exe".into(),
@@ -170,7 +174,13 @@ fn node_config(number: u8, address: Ipv4Addr, dir: &Path) -> Config {
             conf_dir: dir.join("net.d"),
             socket: dir.join("agent.sock"),
         },
-        mtu: None,
+        pod_mtu: None,
+        tunnel_mtu: None,
+        sandboxes: Vec::new(),
+        has_static_pods: false,
+        localhost_node_ports: false,
+        detect_address: None,
+        faults: Faults::default(),
     }
 }
 
@@ -183,18 +193,14 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    fn start(namespace: &Namespace, config: Config, api: FakeApi, key_lifetime: Option<Duration>) -> Self {
+    fn start(namespace: &Namespace, config: Settings, api: FakeApi) -> Self {
         let (started, ready) = std::sync::mpsc::channel();
         let scope = Scope::root("test");
         let agent_scope = scope.clone();
         let thread = namespace.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async move {
-                let (env, client) = (Env::real(), api.client());
-                let handle = match key_lifetime {
-                    Some(lifetime) => Network::with_key_lifetime(config, lifetime, &env, &agent_scope, client).await,
-                    None => Network::start(config, &env, &agent_scope, client).await,
-                };
+                let handle = network::start(config, &Env::real(), &agent_scope, api.client()).await;
                 started.send(handle.expect("the network starts")).unwrap();
                 agent_scope.cancelled().await;
                 assert_eq!(agent_scope.close(PATIENCE).await, Vec::<String>::new(), "tasks that did not end");
@@ -226,12 +232,14 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn restart(&mut self, api: &FakeApi) {
         self.stop();
-        self.agent = Some(Agent::start(&self.namespace, self.config(), api.clone(), None));
+        self.agent = Some(Agent::start(&self.namespace, self.config(), api.clone()));
     }
 
     pub(crate) fn restart_with_key_lifetime(&mut self, api: &FakeApi, lifetime: Duration) {
         self.stop();
-        self.agent = Some(Agent::start(&self.namespace, self.config(), api.clone(), Some(lifetime)));
+        let mut config = self.config();
+        config.encryption.key_lifetime = lifetime;
+        self.agent = Some(Agent::start(&self.namespace, config, api.clone()));
     }
 
     pub(crate) fn stop(&mut self) {
@@ -245,7 +253,7 @@ impl Node {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let scope = Scope::root("removal");
-                Network::remove(&config, &Env::real(), &scope).await.expect("all can be removed");
+                network::remove(&config, &Env::real(), &scope).await.expect("all can be removed");
                 assert_eq!(scope.close(PATIENCE).await, Vec::<String>::new());
             });
         });
@@ -259,7 +267,7 @@ impl Node {
         run(&["ip", "netns", "exec", &self.namespace.name, "nft", command])
     }
 
-    pub(crate) fn config(&self) -> Config {
+    pub(crate) fn config(&self) -> Settings {
         node_config(self.number, self.address, self.dir.path())
     }
 

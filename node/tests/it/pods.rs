@@ -146,7 +146,7 @@ fn loopback_is_set_up_without_the_agent() {
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let config = br#"{"cniVersion":"0.3.1","name":"cni-loopback","type":"loopback"}"#;
-    let output = quorate_node::cni::plugin_main("loopback", &environment.into(), config);
+    let output = quorate_node_network::cni::plugin_main("loopback", &environment.into(), config);
     assert_eq!(output.exit_code, 0, "{output:?}");
     assert!(namespace.ip(&["link", "show", "lo"]).contains(",UP"));
 }
@@ -173,7 +173,6 @@ fn a_machine_that_stops_being_a_node_keeps_nothing() {
 
 #[test]
 #[ignore = "needs root"]
-#[expect(deprecated, reason = "only the released calls reach this part alone")]
 fn a_damaged_record_keeps_its_address_for_as_long_as_the_pod_runs() {
     let room = Room::new();
     let mut n1 = room.node(1);

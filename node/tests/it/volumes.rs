@@ -1,5 +1,4 @@
 //! Volumes on a real file system.
-#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,10 +9,11 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_env::{Env, Scope};
 use quorate_node::objects::Objects;
 use quorate_node::objects::followed::{Kind, Reference, references};
-use quorate_node::pod::fields::{Addresses, Allocatable};
-use quorate_node::volumes::Volumes;
+use quorate_node::pod_spec::fields::{Addresses, Allocatable};
+use quorate_node::volumes::{SetUpError, Volumes};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::api::FakeApi;
 
@@ -32,6 +32,10 @@ fn volumes(directory: &Path, scope: &Scope) -> Volumes {
     Volumes::new(directory.to_owned(), objects, Env::real(), Allocatable { cpu_milli: 1000, memory_bytes: 1 << 30 })
 }
 
+async fn set_up(volumes: &Volumes, pod: &Pod) -> Result<(), SetUpError> {
+    volumes.set_up(&Arc::new(pod.clone()), &Addresses::default(), &CancellationToken::new(), &|_| {}).await
+}
+
 fn mounted_below(directory: &Path) -> usize {
     let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     table.lines().filter(|line| line.contains(directory.to_str().unwrap())).count()
@@ -44,21 +48,21 @@ async fn a_directory_that_is_exchanged_for_a_link_leads_nowhere() {
     let volumes = volumes(home.path(), &scope);
     let pod =
         pod(&json!([{"name": "v", "emptyDir": {}}]), &json!([{"name": "v", "mountPath": "/m", "subPath": "a/b"}]));
-    volumes.set_up(&pod, &Addresses::default()).await.unwrap();
+    set_up(&volumes, &pod).await.unwrap();
     let container = &pod.spec.as_ref().unwrap().containers[0];
     let volume = volumes.volume_dir("u", "v");
     std::fs::create_dir_all(volume.join("a/b")).unwrap();
     std::fs::write(volume.join("a/b/mine"), "").unwrap();
-    let mounts = volumes.mounts(&pod, container, &[]).unwrap();
+    let mounts = volumes.container_mounts(&pod, container, &[]).unwrap();
     // Another container is quick: the runtime mounts what it is told of a moment later.
     std::fs::rename(volume.join("a"), volume.join("old")).unwrap();
     std::fs::create_dir(volume.join("a")).unwrap();
     std::os::unix::fs::symlink("/etc", volume.join("a/b")).unwrap();
     let seen = |path: &str| -> Vec<_> { std::fs::read_dir(path).unwrap().map(|e| e.unwrap().file_name()).collect() };
     assert_eq!(seen(&mounts[0].host_path), ["mine"]);
-    assert!(volumes.mounts(&pod, container, &[]).is_err(), "and the next container gets none");
+    assert!(volumes.container_mounts(&pod, container, &[]).is_err(), "and the next container gets none");
     std::fs::remove_file(volume.join("a/b")).unwrap();
-    volumes.mounts(&pod, container, &[]).unwrap();
+    volumes.container_mounts(&pod, container, &[]).unwrap();
     assert_eq!(mounted_below(home.path()), 1, "what the last one had was taken away");
     volumes.tear_down("u").await.unwrap();
     assert_eq!(mounted_below(home.path()), 0);
@@ -72,7 +76,7 @@ async fn a_size_limit_that_cannot_be_read_is_not_taken_for_none() {
     for medium in ["", "Memory"] {
         let source = json!({"medium": medium, "sizeLimit": "1GG"});
         let pod = pod(&json!([{"name": "v", "emptyDir": source}]), &json!([]));
-        let error = volumes.set_up(&pod, &Addresses::default()).await.unwrap_err().to_string();
+        let error = set_up(&volumes, &pod).await.unwrap_err().to_string();
         let told = "MountVolume.SetUp failed for volume \"v\" : emptyDir.sizeLimit: Invalid value: \"1GG\": unable to \
                     parse quantity's suffix";
         assert_eq!(error, told);

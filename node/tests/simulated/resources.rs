@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_env::{Clock, Env, Scope};
-use quorate_node::eviction::{EvictionOptions, Signal};
+use quorate_node::thresholds::{EvictionOptions, Signal};
 use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 

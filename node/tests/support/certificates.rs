@@ -1,9 +1,8 @@
 //! A pod's certificate through its life, with the test as the signer.
-#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use quorate_env::{Clock, Env, Scope};
 use quorate_node::objects::Objects;
-use quorate_node::pod::fields::{Addresses, Allocatable};
+use quorate_node::pod_spec::fields::{Addresses, Allocatable};
 use quorate_node::volumes::Volumes;
 use serde_json::{Value, json};
 

@@ -1,9 +1,8 @@
 //! What every container runtime keeps to, as far as the agent relies on it.
-#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use std::time::Duration;
 
-use quorate_node::runtime::proto::{
+use quorate_node::proto::{
     ContainerConfig, ContainerMetadata, ImageSpec, LinuxPodSandboxConfig, LinuxSandboxSecurityContext, NamespaceMode,
     NamespaceOption, PodSandboxConfig, PodSandboxMetadata,
 };
@@ -56,7 +55,7 @@ pub(crate) async fn check(runtime: &Runtime, image: &str) {
     assert!(runtime.image_status(image).await.unwrap().is_some(), "{image}");
     assert!(runtime.observe_pod(UID).await.unwrap().is_empty());
 
-    let home = runtime.run_sandbox(sandbox(3)).await.unwrap();
+    let home = runtime.run_sandbox(sandbox(3), String::new()).await.unwrap();
     let seen = runtime.observe_pod(UID).await.unwrap();
     assert_eq!(seen.sandboxes.len(), 1);
     let first = &seen.sandboxes[0];

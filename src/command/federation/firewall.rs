@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use clap::Args;
 use quorate_env::Env;
 use quorate_federation::services::SERVICE_LABEL;
-use quorate_node::proxy::firewall;
+use quorate_node_network::proxy::firewall;
 
 use crate::command;
 use crate::flags::commands::LogFormat;

@@ -30,7 +30,7 @@ pub(super) fn addresses<A: std::str::FromStr>(texts: Option<&Vec<String>>) -> Ve
 }
 
 /// `None` when the object has no name or no spec.
-pub fn service_from(object: &core::Service) -> Option<Service> {
+pub(crate) fn service_from(object: &core::Service) -> Option<Service> {
     let key = key_of(&object.metadata)?;
     let spec = object.spec.as_ref()?;
     let kind = match (spec.type_.as_deref(), &spec.external_name) {
@@ -90,7 +90,7 @@ fn affinity(spec: &core::ServiceSpec) -> Option<Duration> {
 }
 
 /// `None` for slices without a service, and for those of FQDN addresses.
-pub fn slice_from(object: &discovery::EndpointSlice) -> Option<Slice> {
+pub(crate) fn slice_from(object: &discovery::EndpointSlice) -> Option<Slice> {
     let key = key_of(&object.metadata)?;
     let name = object.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL).filter(|name| !name.is_empty())?;
     if object.address_type == "FQDN" {
@@ -131,7 +131,7 @@ fn slice_endpoint(endpoint: &discovery::Endpoint) -> Option<Endpoint> {
 }
 
 /// An Endpoints object as a slice of the service of the same name.
-pub fn slice_from_endpoints(object: &core::Endpoints) -> Option<Slice> {
+pub(crate) fn slice_from_endpoints(object: &core::Endpoints) -> Option<Slice> {
     let key = key_of(&object.metadata)?;
     let groups = object.subsets.iter().flatten().map(subset_group).collect();
     Some(Slice { service: key.clone(), key, groups })

@@ -51,7 +51,6 @@ pub fn install(binary: &Path, bin_dir: &Path, conf_dir: &Path, socket: &Path) ->
 }
 
 /// The files that [`install`] has made.
-#[doc(hidden)]
 pub fn installed(bin_dir: &Path, conf_dir: &Path) -> Vec<PathBuf> {
     let loopback = Some(bin_dir.join(LOOPBACK)).filter(|link| is_our_link(link));
     let own = [conf_dir.join(CONFIGURATION_FILE), conf_dir.join(FIRST_CONFIGURATION_FILE), bin_dir.join(CNI_PLUGIN)];

@@ -14,10 +14,9 @@ use super::loops::LoopDetector;
 use super::machine::Machine;
 use super::routes::Routes;
 use super::upstream::Transport;
-pub use super::wire::MAX_UDP_PAYLOAD;
+use super::wire::MAX_UDP_PAYLOAD;
 use super::zone::{Answer, TTL_SECONDS, Zone};
 use crate::catalog::SharedCatalog;
-pub use crate::compat::dns::Handler;
 
 /// `SERVICE.NAMESPACE.svc.DOMAIN`
 const MIN_SERVICE_LABELS: u8 = 4;

@@ -41,7 +41,6 @@ pub(crate) struct Standby {
 }
 
 /// Makes a standby exit, or never start.
-#[doc(hidden)]
 pub async fn dismiss(directory: &Path) {
     let _none_there = tokio::fs::remove_file(directory.join(OWNER_FILE)).await;
 }

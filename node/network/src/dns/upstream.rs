@@ -16,8 +16,6 @@ use quorate_env::{Env, Random};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-pub use crate::compat::dns::{Upstream, of_machine};
-
 /// Questions under way to other resolvers; further ones are refused with SERVFAIL.
 pub const MAX_RELAYED: usize = 1024;
 /// How long one resolver has to answer.

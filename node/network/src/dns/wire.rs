@@ -8,7 +8,7 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::RecordType;
 
 /// Largest answer over UDP to a client that allows large ones: fits unfragmented nearly everywhere.
-pub const MAX_UDP_PAYLOAD: u16 = 1232;
+pub(crate) const MAX_UDP_PAYLOAD: u16 = 1232;
 /// The limit for a client without EDNS.
 const MIN_UDP_PAYLOAD: u16 = 512;
 

@@ -32,14 +32,12 @@ use super::wireguard::record::Record;
 use super::wireguard::{self, plan};
 use super::{ipv6, vxlan, witnesses};
 use crate::catalog::{Change, ServiceKey, SharedCatalog};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::network::{Parts, start_dataplane as start};
 use crate::events::{Level, Recorder};
 use crate::proxy::family::Family;
 use crate::proxy::health::HealthChecks;
 use crate::proxy::nft;
 use crate::proxy::planner::{HostPort, Origin, PublishedPort, Viewpoint};
-pub use crate::proxy::progress::Progress;
+use crate::proxy::progress::Progress;
 use crate::proxy::ruleset::{Constants, Neighbours, Ruleset};
 use crate::proxy::timing::Timing;
 
@@ -74,11 +72,6 @@ enum Command {
 
 impl Dataplane {
     /// Returns when the ports are in force.
-    pub async fn set_host_ports(&self, sandbox: &str, address: Ipv4Addr, ports: &[HostPort]) -> Result<(), Stopped> {
-        self.publish(sandbox, ports.iter().map(|port| port.to(address.into())).collect()).await
-    }
-
-    /// The same for both families.
     pub(super) async fn publish(&self, sandbox: &str, ports: Vec<PublishedPort>) -> Result<(), Stopped> {
         let sandbox = sandbox.to_owned();
         self.wait_for(|done| Command::HostPorts { sandbox, ports, done: Some(done) }).await

@@ -16,8 +16,6 @@ use super::nodes::{NodeChange, NodeEntry};
 use super::watch::{self, Object};
 use super::wireguard::record::Record;
 use crate::catalog::{Change, ServiceEntry, ServiceKey, SliceEntry, SliceSource, slice_from_endpoints};
-#[expect(deprecated, reason = "released path")]
-pub use crate::compat::network::{Event, nodes, start_feed as start};
 use crate::plain_service::PlainService;
 
 /// Events that wait for the owner task; a watch that is ahead waits.

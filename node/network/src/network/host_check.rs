@@ -8,12 +8,13 @@ use quorate_env::{Clock, blocking};
 use rtnetlink::packet_route::link::LinkAttribute;
 use tokio::sync::{Mutex, watch};
 
-use super::dataplane::{CHECK_EVERY, Progress};
+use super::dataplane::CHECK_EVERY;
 use super::faults::Subject;
 use super::ipam::Ipam;
 use super::settings::Settings;
 use super::{ipv6, link, vxlan, wireguard};
 use crate::netlink::{self, NetlinkError};
+use crate::proxy::progress::Progress;
 
 /// A network manager that restarts removes the address for a moment.
 const MISSES_TO_REPORT: u32 = 2;

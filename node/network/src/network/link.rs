@@ -20,7 +20,6 @@ pub const POD_GATEWAY: Ipv4Addr = crate::cni::protocol::POD_GATEWAY;
 pub const HOST_MAC: [u8; 6] = [0xee; 6];
 /// Interface names hold 15 bytes: four letters and eleven hexadecimal digits.
 const NAME_MASK: u64 = (1 << 44) - 1;
-#[doc(hidden)]
 pub const HOST_PREFIX: &str = "qpod";
 
 /// What a pod's cable looks like.

@@ -13,9 +13,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::dataplane::Progress;
 use super::settings::Settings;
 use crate::catalog::{Catalog, Protocol, SharedCatalog};
+use crate::proxy::progress::Progress;
 
 /// Of all ports together; further ones wait.
 const MAX_CONNECTIONS: usize = 1024;

@@ -28,10 +28,6 @@ pub struct PodNetwork {
 }
 
 impl PodNetwork {
-    pub async fn add(&self, request: Request) -> Result<Added, CniError> {
-        self.connect(request, Vec::new()).await.map(|(added, _)| added)
-    }
-
     /// Also returns the pod's IPv6 address.
     pub(super) async fn connect(
         &self,

@@ -91,7 +91,7 @@ impl ServiceTable {
             let left_out = wanted.addresses_left_out;
             tracing::warn!(service = %key, left_out, "external addresses beyond the bound are not served");
         }
-        self.model.set_weighted_service(key, &wanted, &Weights::of(catalog.weighted_groups(key)));
+        self.model.set_service(key, &wanted, &Weights::of(catalog.weighted_groups(key)));
     }
 
     pub(super) async fn write(&mut self, clock: &Clock) -> Result<Written, NftError> {

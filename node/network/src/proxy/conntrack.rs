@@ -13,8 +13,6 @@ use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 use rtnetlink::sys::{Socket, SocketAddr};
 
 use super::family::Family;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::proxy::{Flow, forget, forget_unanswered};
 
 /// The kernel answers at once; an answer may get lost when its queue is full.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);

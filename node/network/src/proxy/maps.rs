@@ -10,14 +10,14 @@ use crate::catalog::Protocol;
 
 /// Names a pool of endpoints in the kernel (a packet mark while the first packet is looked up).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PoolId(pub u32);
+pub(crate) struct PoolId(pub u32);
 
 /// The pool that drops: a front of policy `Local` without an endpoint on this node.
-pub const DROP_POOL: PoolId = PoolId(1);
+pub(crate) const DROP_POOL: PoolId = PoolId(1);
 
 /// Names one endpoint of one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct EndpointId(pub u32);
+pub(crate) struct EndpointId(pub u32);
 
 /// Where a connection is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,7 +73,7 @@ pub(crate) enum Value {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Refuse, so that the client knows at once.
     Deny,
     Drop,
@@ -81,7 +81,7 @@ pub enum Verdict {
 
 /// A chain that many pools share: it depends on the number of endpoints only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Chain {
+pub(crate) enum Chain {
     Random { endpoints: u16 },
     Sticky { endpoints: u16, timeout: Duration },
 }

@@ -13,7 +13,7 @@ use crate::catalog::exposure::Exposure;
 use crate::catalog::{Group, Kind, Protocol, Service, ServicePort};
 
 /// Endpoints of one port that are programmed; the rest gets no traffic from this node.
-pub const MAX_BACKENDS: usize = 4096;
+pub(crate) const MAX_BACKENDS: usize = 4096;
 /// Ports times endpoints of one Service that are programmed, and that are looked at to choose them.
 pub(super) const MAX_SLOTS: usize = 1 << 17;
 const MAX_CANDIDATES: usize = 1 << 22;
@@ -22,7 +22,7 @@ const MAX_EXTERNAL_FRONTS: usize = 1 << 16;
 
 /// From where a service is looked at.
 #[derive(Debug, Clone, Default)]
-pub struct Viewpoint {
+pub(crate) struct Viewpoint {
     /// This node's name: its endpoints are the local ones.
     pub node: String,
     /// Pods of this node have their addresses here.
@@ -86,7 +86,7 @@ pub(crate) struct Plan {
 
 /// Names a pool for good: its id in the kernel derives from it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PoolName(pub String);
+pub(crate) struct PoolName(pub String);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pool {
@@ -95,7 +95,7 @@ pub(crate) struct Pool {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Target {
+pub(crate) enum Target {
     Pool(PoolName),
     /// Into the pool that drops. Only for the fronts of outside clients, which are looked up before the common ones.
     DropPool,

@@ -8,8 +8,6 @@ use ipnet::Ipv4Net;
 use super::family::Family;
 use super::maps::{Chain, DROP_POOL, Key, Value};
 use super::shadow::Delta;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::proxy::{full_load, update};
 
 /// Everything of IPv4 lives in this table; tables of others are left alone.
 pub const TABLE: &str = "ip quorate";

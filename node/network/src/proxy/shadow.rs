@@ -15,7 +15,7 @@ use crate::catalog::ServiceKey;
 
 /// Who wants an element.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Owner {
+pub(crate) enum Owner {
     /// The node itself: pod address ranges.
     Node,
     Service(ServiceKey),
@@ -69,11 +69,7 @@ pub(crate) struct Model {
 
 impl Model {
     /// Set the desired state of a service. An empty plan removes it.
-    pub(crate) fn set_service(&mut self, key: &ServiceKey, plan: &Plan) {
-        self.set_weighted_service(key, plan, &Weights::default());
-    }
-
-    pub(crate) fn set_weighted_service(&mut self, key: &ServiceKey, plan: &Plan, weights: &Weights) {
+    pub(crate) fn set_service(&mut self, key: &ServiceKey, plan: &Plan, weights: &Weights) {
         let owner = Owner::Service(key.clone());
         let id = self.owners.of(&owner);
         let mut elements = BTreeMap::new();

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container as ContainerSpec, Pod, PodSecurityContext, SeccompProfile,
 };
 
-use crate::pod::expansion::TooLong;
-use crate::pod::host_network;
+use crate::pod_spec::expansion::TooLong;
+use crate::pod_spec::host_network;
 use crate::proto::{
     Capability, Int64Value, LinuxContainerSecurityContext, LinuxSandboxSecurityContext, NamespaceMode, NamespaceOption,
     SecurityProfile, SupplementalGroupsPolicy, UserNamespace, security_profile::ProfileType,
@@ -58,7 +58,7 @@ fn pod_context(pod: &Pod) -> PodSecurityContext {
 }
 
 fn namespaces(pod: &Pod) -> NamespaceOption {
-    let spec = crate::pod::spec(pod);
+    let spec = crate::pod_spec::spec(pod);
     let node_or =
         |host: Option<bool>, other: NamespaceMode| if host == Some(true) { NamespaceMode::Node } else { other };
     // The interface's own default would share one process namespace with the sandbox.
@@ -85,7 +85,7 @@ pub(super) fn sandbox(pod: &Pod, users: Option<UserNamespace>) -> Result<LinuxSa
         return Err(ConfigError::NoUserNamespace);
     }
     let context = pod_context(pod);
-    let privileged = crate::pod::containers(pod).iter().any(|(_, container)| {
+    let privileged = crate::pod_spec::containers(pod).iter().any(|(_, container)| {
         container.security_context.as_ref().and_then(|context| context.privileged).unwrap_or(false)
     });
     Ok(LinuxSandboxSecurityContext {
@@ -187,7 +187,7 @@ pub(super) fn container(
 }
 
 fn not_root(pod: &Pod, container: &ContainerSpec, user: Option<i64>, image: &Image) -> Result<(), ConfigError> {
-    let described = crate::pod::PodKey::of(pod).described();
+    let described = crate::pod_spec::PodKey::of(pod).described();
     let name = container.name.clone();
     match (user, image.uid) {
         (Some(0), _) => Err(ConfigError::UserIsRoot { pod: described, container: name }),

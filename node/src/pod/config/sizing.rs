@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 
-use super::{Amounts, linux_resources, oom_score};
-use crate::pod::{ContainerKind, Qos, container, containers};
-use crate::pod_spec::resources::inherit;
+use super::{linux_resources, oom_score};
+use crate::pod_spec::resources::{Amounts, inherit};
+use crate::pod_spec::{ContainerKind, Qos, container, containers};
 use crate::{huge_pages, proto};
 
 /// The priority of the class `system-node-critical`.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Manager;
-use crate::pod::PodKey;
 use crate::pod::worker::Desired;
+use crate::pod_spec::PodKey;
 use crate::pod_spec::origin::is_static;
 use crate::runtime::PodObservation;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Container;
+use quorate_node_network::events::Level;
 
 use super::{Outcome, PodRunner, Situation};
 use crate::devices::{Devices, Edits};
-use crate::events::Level;
 use crate::proto;
 use crate::runtime::Runtime;
 

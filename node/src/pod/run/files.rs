@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 
 use super::{PodRunner, Situation};
-use crate::pod::config::{domain_name, hostname, log_directory, log_path};
-use crate::pod::host_network;
+use crate::logs::paths::{log_directory, log_path};
+use crate::pod::config::{domain_name, hostname};
+use crate::pod_spec::host_network;
 use crate::proto::Mount;
 
 const DEFAULT_MESSAGE_PATH: &str = "/dev/termination-log";

@@ -15,8 +15,8 @@ use quorate_env::durable::{self, Access};
 
 use super::{PodRunner, Situation};
 use crate::images::ImageError;
-use crate::pod::memory::Cause;
-use crate::pod::spec;
+use crate::pod_spec::spec;
+use crate::pod_spec::state::Cause;
 use crate::proto::snapshots::Mount;
 use crate::runtime::Runtime;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_node_network::events::Level;
 use tokio_util::sync::CancellationToken;
 
 use super::{Outcome, PodRunner, Situation, done, hooks};
-use crate::events::Level;
 use crate::pod::step::KillReason;
-use crate::pod::{container, field_path};
+use crate::pod_spec::{container, field_path};
 
 /// A container gets at least this long after its preStop hook.
 const GRACE_MIN: Duration = Duration::from_secs(2);

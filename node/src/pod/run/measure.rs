@@ -1,11 +1,13 @@
 //! Looking at what a pod has on the disk.
 
+use quorate_node_network::events::Level;
+
 use super::files::{HOSTS_FILE, MESSAGES_DIR};
 use super::{Outcome, PodRunner, Situation};
-use crate::events::Level;
 use crate::instruments::KUBELET;
-use crate::pod::config::log_directory;
+use crate::logs::paths::log_directory;
 use crate::pod::storage::{Limits, Sizes, Usage, own_volumes};
+use crate::pod_spec;
 use crate::volumes::disk_bytes;
 
 /// Pods that are measured at the same time: it is the node's disk that they are measured on.
@@ -35,7 +37,7 @@ impl PodRunner {
                 [HOSTS_FILE, MESSAGES_DIR].map(|name| (format!("/{name}"), self.config.pod_dir(&key.uid).join(name)));
             usage.volumes.extend(walk(files.into()).await);
             let logs = log_directory(&self.config.pod_logs_dir(), &key);
-            let names = super::super::containers(&at.pod).into_iter().map(|(_, container)| container.name.clone());
+            let names = pod_spec::containers(&at.pod).into_iter().map(|(_, container)| container.name.clone());
             usage.containers = walk(names.map(|name| (name.clone(), logs.join(name))).collect()).await;
             match self.runtime.written_bytes(&key.uid).await {
                 Ok(written) => {

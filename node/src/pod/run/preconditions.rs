@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::blocking;
+use quorate_node_network::events::Level;
 
 use super::{PodRunner, Situation};
 use crate::containerd::state;
-use crate::events::Level;
 use crate::pod::config::{ConfigError, user_namespace, wants_strict_groups};
-use crate::pod::{PodKey, host_network};
+use crate::pod_spec::{PodKey, host_network};
 use crate::proto::UserNamespace;
 use crate::runtime::Runtime;
 

@@ -6,7 +6,7 @@ use super::{BeforeSignal, Outcome, PodRunner, Situation};
 use crate::pod::config::sizing;
 use crate::pod::resize::Change;
 use crate::pod::step::KillReason;
-use crate::pod::{qos, spec_grace};
+use crate::pod_spec::{qos, spec_grace};
 
 impl PodRunner {
     /// `at.pod` has the new sizes, and `before` those of the pod's cgroup. The changes that were made in place are added

@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, KeyToPath, Pod, Vol
 use super::{PodRunner, Situation, described};
 use crate::objects::ObjectError;
 use crate::pod::environment::{Sources, environment};
-use crate::pod::fields::check_quantities;
-use crate::pod::spec;
-use crate::volumes::{SetUpFailure, VolumeError, Volumes, persistent};
+use crate::pod_spec::fields::check_quantities;
+use crate::pod_spec::spec;
+use crate::volumes::{SetUpError, VolumeError, Volumes, persistent};
 
 /// A controller puts it into every namespace, and nearly every pod names it.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -29,7 +29,7 @@ impl PodRunner {
         let (namespace, spec) = (pod.metadata.namespace.as_deref().unwrap_or_default(), spec(pod));
         for volume in spec.volumes.iter().flatten() {
             let failed =
-                |error: VolumeError| SetUpFailure { volume: volume.name.clone(), source: error.into() }.to_string();
+                |error: VolumeError| SetUpError { volume: volume.name.clone(), source: error.into() }.to_string();
             if !is_supported(volume) {
                 return Err(failed(VolumeError::Unsupported));
             }
@@ -42,7 +42,7 @@ impl PodRunner {
                 }
             }
         }
-        let containers = crate::pod::containers(pod);
+        let containers = crate::pod_spec::containers(pod);
         let mut mounts = containers.iter().flat_map(|(_, container)| container.volume_mounts.iter().flatten());
         if let Some(mount) = mounts.find(|mount| mount.recursive_read_only.as_deref() == Some("Enabled")) {
             return Err(crate::volumes::MountError::RecursiveReadOnly { volume: mount.name.clone() }.to_string());

@@ -3,8 +3,9 @@
 use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::pod::restart_all;
 use crate::pod::step::{Input, View, Views};
-use crate::pod::{ContainerKind, host_network, restart_all};
+use crate::pod_spec::{ContainerKind, host_network};
 
 /// Says that a pod ends for a reason outside of it. Others set it as well.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";

@@ -6,9 +6,10 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::pod::memory::{Cause, FIRST_CAUSE, after};
-use crate::pod::step::{Course, Input, View, Views, course, reported_status};
-use crate::pod::{ContainerKind, PodKey};
+use crate::pod::memory::{FIRST_CAUSE, after};
+use crate::pod::step::{Course, Input, View, Views, course};
+use crate::pod_spec::state::{Cause, reported_status};
+use crate::pod_spec::{ContainerKind, PodKey};
 use crate::runtime::{Container, ContainerState};
 
 pub const CRASH_LOOP_BACK_OFF: &str = "CrashLoopBackOff";

@@ -2,8 +2,8 @@
 
 use super::view::Views;
 use super::{Action, Course, Decision, Input, KillReason, is_live_container, may_delete, remaining_grace};
-use crate::pod::ContainerKind;
 use crate::pod::memory::VolumeState;
+use crate::pod_spec::ContainerKind;
 use crate::runtime::Container;
 
 pub(super) fn end(input: &Input<'_>, views: &Views<'_>, course: Course, decision: &mut Decision) {

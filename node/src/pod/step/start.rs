@@ -3,7 +3,7 @@
 use super::view::{View, Views};
 use super::{Action, Decision, Input, KillReason, Work, deadline, hook_runs, is_live_container, volumes_ready};
 use crate::pod::memory::{START_RETRY, after};
-use crate::pod::{ContainerKind, spec_grace};
+use crate::pod_spec::{ContainerKind, spec_grace};
 use crate::runtime::{Container, ContainerState};
 use std::time::Duration;
 

@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Pod};
 
-use super::{Input, Work, current_sandbox, reported_status};
+use super::{Input, Work, current_sandbox};
 use crate::pod::memory::{Memory, after};
 use crate::pod::restart_all;
-use crate::pod::{ContainerKind, RestartPolicy, container_restart_policy, containers, restart_policy, restarts};
+use crate::pod_spec::state::reported_status;
+use crate::pod_spec::{ContainerKind, RestartPolicy, container_restart_policy, containers, restart_policy, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox};
 
 /// Exit code of a container of which the runtime has lost all trace: as if it had been killed.

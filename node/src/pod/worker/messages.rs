@@ -8,8 +8,8 @@ use quorate_env::blocking;
 
 use super::{Memory, PodRunner};
 use crate::logs;
-use crate::pod::PodKey;
-use crate::pod::config::{log_directory, log_path};
+use crate::logs::paths::{log_directory, log_path};
+use crate::pod_spec::PodKey;
 use crate::runtime::{ContainerState, PodObservation};
 
 /// What a container may say at its end.

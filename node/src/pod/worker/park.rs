@@ -38,7 +38,7 @@ impl Worker {
             return false;
         }
         let desired = self.desired.borrow();
-        let has_probes = crate::pod::containers(&desired.pod).iter().any(|(_, container)| {
+        let has_probes = crate::pod_spec::containers(&desired.pod).iter().any(|(_, container)| {
             container.readiness_probe.is_some()
                 || container.liveness_probe.is_some()
                 || container.startup_probe.is_some()

@@ -6,14 +6,16 @@ use http::header::{ACCEPT, HeaderValue};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use kube::api::{Api, Patch, PatchParams};
 use quorate_env::clock::Instant;
+use quorate_node_network::events::Level;
+use quorate_node_network::outage;
 use quorate_reflector::client::typed;
 use serde_json::{Value, json};
 
 use super::resize::{IN_PROGRESS, PENDING};
 use super::{Desired, Worker};
-use crate::events::Level;
+use crate::pod::status;
 use crate::pod::status::CRASH_LOOP_BACK_OFF;
-use crate::pod::{field_path, status};
+use crate::pod_spec::field_path;
 use crate::pod_spec::origin::is_static;
 use crate::seats;
 
@@ -121,7 +123,7 @@ impl Worker {
                 // The Node authorizer refuses the status of a pod that has just been deleted.
                 let is_deleted = matches!(&error, kube::Error::Api(answer) if answer.is_forbidden())
                     && desired.pod.metadata.deletion_timestamp.is_some();
-                if !is_deleted && !crate::outage::explains(&error) && !crate::outage::is_shed(&error) {
+                if !is_deleted && !outage::explains(&error) && !outage::is_shed(&error) {
                     tracing::warn!(pod = %self.key.described(), %error, "status not written");
                 }
                 let (own, env) = (self.retry_delay(), &self.runner.env);
@@ -132,7 +134,7 @@ impl Worker {
     }
 
     fn retry_delay(&mut self) -> Duration {
-        let delay = crate::outage::write_delay(self.report_failures, &self.runner.env.random);
+        let delay = outage::write_delay(self.report_failures, &self.runner.env.random);
         self.report_failures = self.report_failures.saturating_add(1);
         delay
     }

@@ -9,11 +9,11 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_api::quota::{Amounts, Side};
+use quorate_node_network::events::Level;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::Worker;
-use crate::events::Level;
 use crate::pod::admission::{Refusal, sized_spec};
 use crate::pod::memory::after;
 use crate::pod::resize::{Change, Inherited, Sizes};

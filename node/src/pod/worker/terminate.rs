@@ -11,7 +11,7 @@ use super::Worker;
 use crate::pod::run::{BeforeSignal, Situation};
 use crate::pod::status::is_ready;
 use crate::pod::step::{Action, KillReason};
-use crate::pod::{ContainerKind, container};
+use crate::pod_spec::{ContainerKind, container};
 use crate::runtime::ContainerState;
 
 impl Worker {

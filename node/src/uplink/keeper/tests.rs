@@ -3,6 +3,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_env::Env;
+use quorate_node_network::network::member_feed;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -158,7 +159,7 @@ async fn after_the_loss_of_a_crowded_member_the_feeds_return_before_the_watches(
     let watch = |path: &str| {
         uplink.send(http::Request::get(format!("{path}?watch=true")).body(kube::client::Body::empty()).unwrap())
     };
-    let feeds = [crate::network::member_feed::NETWORK, "/apis/network.quorate.io/v1/peerfeed"].map(watch);
+    let feeds = [member_feed::NETWORK, "/apis/network.quorate.io/v1/peerfeed"].map(watch);
     let first = tokio::select! {
         biased;
         _ = watch("/api/v1/pods") => "pods",

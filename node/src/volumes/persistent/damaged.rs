@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_env::blocking;
+use quorate_node_network::events::{Level, node_reference};
 
 use super::claim::Bound;
 use super::record::{self, Damage, Key, Publication, Record};
 use super::{Persistent, PersistentError, Use, paths, reconstruct};
-use crate::events::{Level, node_reference};
 use crate::kubelet_paths::mountinfo::{self, Mount};
 
 const REVIEW_PERIOD: Duration = Duration::from_secs(10);

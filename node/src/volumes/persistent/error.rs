@@ -13,7 +13,7 @@ use crate::volumes::{VolumeError, with_causes};
 
 /// Each message includes its causes.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PersistentError {
+pub enum PersistentError {
     #[error(transparent)]
     Api(#[from] client::Error),
     #[error(transparent)]
@@ -114,7 +114,7 @@ impl PersistentError {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AttachmentError {
+pub enum AttachmentError {
     /// A node may read only its own attachments, so a missing one is forbidden to it.
     #[error("it does not exist; see the pod's events")]
     Missing(#[source] client::Error),
@@ -134,13 +134,13 @@ pub(crate) enum AttachmentError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volumes::{Failure, SetUpFailure};
+    use crate::volumes::{Failure, SetUpError};
 
     #[test]
     fn a_drivers_code_reaches_the_caller_and_the_event() {
         let (code, message) = (tonic::Code::ResourceExhausted, "no slot".to_owned());
         let cause = CsiError::Rpc { method: "NodeStageVolume", code, message }.into();
-        let failure = SetUpFailure { volume: "data".into(), source: Failure::Claim { name: "db".into(), cause } };
+        let failure = SetUpError { volume: "data".into(), source: Failure::Claim { name: "db".into(), cause } };
         assert_eq!(
             failure.to_string(),
             "MountVolume.SetUp failed for volume \"data\" : persistentvolumeclaim \"db\": NodeStageVolume: rpc error: \
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_cause_is_named_once() {
         let source = VolumeError::io(Path::new("/mnt/a"), std::io::Error::other("gone")).into();
-        let failure = SetUpFailure { volume: "v".into(), source: Failure::Inline(source) };
+        let failure = SetUpError { volume: "v".into(), source: Failure::Inline(source) };
         assert_eq!(failure.to_string(), "MountVolume.SetUp failed for volume \"v\" : inline CSI volume: /mnt/a: gone");
     }
 }

@@ -3,6 +3,7 @@
 //! A failed expansion never fails a mount: the pod runs with the old size.
 
 use quorate_api::quantity::Quantity;
+use quorate_node_network::events::Level;
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 use tonic::Code;
@@ -11,7 +12,6 @@ use super::claim::Bound;
 use super::record::Record;
 use super::{CLAIMS, Persistent, PersistentError, Use};
 use crate::csi::CsiError;
-use crate::events::Level;
 
 const IN_PROGRESS: &str = "NodeResizeInProgress";
 const ERROR: &str = "NodeResizeError";

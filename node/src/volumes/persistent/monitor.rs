@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use quorate_node_network::events::Level;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Persistent, PersistentError, Use, claim};
-use crate::events::Level;
 use crate::pod_spec::PodKey;
 use crate::volumes::isolated::{self, ANSWER_LIMIT};
 

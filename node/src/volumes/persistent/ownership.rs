@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
 use nix::sys::stat::Mode;
+use quorate_node_network::events::Level;
 use tokio_util::sync::CancellationToken;
 
 use super::{Persistent, PersistentError, Use};
-use crate::events::Level;
 use crate::volumes::isolated::{self, ANSWER_LIMIT};
 
 const FILE_BITS: u32 = 0o660;

@@ -8,12 +8,12 @@ use jiff::Timestamp;
 use quorate_local_volumes::Annotations;
 use quorate_local_volumes::node::{PURGE_PREFIX, Request, TRASH_PREFIX, TrashEntry, encode};
 use quorate_local_volumes::volume::VolumeId;
+use quorate_node_network::events::{Level, node_reference};
 use serde_json::{Map, Value};
 
 use super::space::Space;
 use super::trash::{self, Entries};
 use super::{Persistent, PersistentError};
-use crate::events::{Level, node_reference};
 use crate::thresholds::Thresholds;
 use crate::volumes::isolated;
 

@@ -148,7 +148,7 @@ pub(super) fn remove(pod_dir: &Path, volume: &str) -> Result<(), PersistentError
 
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot read the volume record {path}: {cause}")]
-pub(crate) struct Damage {
+pub struct Damage {
     pub(super) path: PathBuf,
     cause: String,
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_env::{Backoff, blocking};
+use quorate_node_network::events::{Level, node_reference};
 
 use super::record::{self, Key, Publication, Record};
 use super::{Persistent, PersistentError, paths};
 use crate::csi::proto::UndoRequest;
 use crate::csi::{CALL_LIMIT, CsiError, call};
-use crate::events::{Level, node_reference};
 use crate::volumes::{Failure, mount_table};
 
 const UNPUBLISH_LIMIT: Duration = CALL_LIMIT;

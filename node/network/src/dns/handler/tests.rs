@@ -219,22 +219,3 @@ async fn only_a_resolver_that_leads_back_here_loops() {
     let looping = dns.loops.looping(dns.forwarder.routes().all(), &env).await;
     assert_eq!(looping.iter().map(|route| route.resolver).collect::<Vec<_>>(), [own]);
 }
-
-#[tokio::test]
-async fn the_released_handler_answers_and_forwards_in_hickorys_server() {
-    use crate::compat::dns::{Handler, Upstream};
-
-    let resolver = Resolver::start(NoError, &[1]).await;
-    let catalog = SharedCatalog::new(Catalog::from_json(b"[[],[]]").unwrap().into());
-    let handler = Handler::new(zone(), catalog, Upstream::new(vec![resolver.address], Env::real()));
-    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let client = Upstream::new(vec![socket.local_addr().unwrap()], Env::real());
-
-    let mut server = hickory_server::Server::new(handler);
-    server.register_socket(socket);
-
-    for (name, expected) in [(POD, "NoError 10.244.0.9"), ("www.example", "NoError 192.0.2.1")] {
-        let query = request(name, RecordType::A).to_vec().unwrap();
-        assert_eq!(summary(&client.relay(&query, Transport::Udp).await.unwrap()), expected);
-    }
-}

@@ -180,7 +180,7 @@ fn step(catalog: &mut Catalog, model: &mut Model, change: Change) {
         let wanted = catalog
             .service(&key)
             .map_or_else(Plan::default, |service| plan(service, catalog.groups_of(&key), &viewpoint()));
-        model.set_service(&key, &wanted);
+        model.set_service(&key, &wanted, &Weights::default());
     }
 }
 
@@ -188,7 +188,11 @@ fn step(catalog: &mut Catalog, model: &mut Model, change: Change) {
 fn from_scratch(catalog: &Catalog) -> Kernel {
     let mut model = Model::default();
     for service in catalog.services() {
-        model.set_service(&service.key, &plan(service, catalog.groups_of(&service.key), &viewpoint()));
+        model.set_service(
+            &service.key,
+            &plan(service, catalog.groups_of(&service.key), &viewpoint()),
+            &Weights::default(),
+        );
     }
     let mut kernel = Kernel::default();
     kernel.apply(&model.full());

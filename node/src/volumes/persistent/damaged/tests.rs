@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use kube::client::Body;
 use quorate_env::{Env, Scope};
+use quorate_node_network::events::Recorder;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::*;
-use crate::events::Recorder;
 use crate::footprint::Footprint;
 use crate::objects::Objects;
 use crate::pod_spec::fields::Allocatable;
@@ -85,15 +85,15 @@ async fn a_damaged_record_is_reported_and_keeps_the_data_until_the_operator_dele
 
         let event = agent.sent.wait_for(|bodies| bodies.iter().any(|body| body["reason"] == "UnreadableVolumeRecord"));
         agent.persistent.env.clock.timeout(DEADLINE, event).await.unwrap().unwrap();
-        let refusal = agent.volumes.tear_down_all("u").await.unwrap_err().to_string();
+        let refusal = agent.volumes.tear_down("u").await.unwrap_err().to_string();
         assert!(refusal.contains(RECORD) && refusal.contains("pv/mount may belong"), "{refusal}");
         assert!(matches!(agent.persistent.delete("local").await, Err(PersistentError::MaybeInUse(_))));
         assert!(data.iter().all(|file| file.exists()));
         assert_eq!(agent.reported_in_use().await, json!(["held"]));
-        agent.volumes.tear_down_all("another").await.unwrap();
+        agent.volumes.tear_down("another").await.unwrap();
 
         fs::remove_file(root.join(RECORD)).unwrap();
-        agent.volumes.tear_down_all("u").await.unwrap();
+        agent.volumes.tear_down("u").await.unwrap();
         assert_eq!(agent.reported_in_use().await, json!([]));
     }
 }
@@ -109,7 +109,7 @@ async fn files_that_a_power_failure_has_emptied_keep_no_pod() {
 
     let agent = Agent::start(root.path()).await;
     assert_eq!(agent.persistent.damage().len(), 1);
-    agent.volumes.tear_down_all("u").await.unwrap();
+    agent.volumes.tear_down("u").await.unwrap();
     assert!(agent.persistent.damage().is_empty() && !target.exists());
 }
 
