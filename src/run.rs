@@ -12,5 +12,6 @@ mod hub_routes;
 mod leader_parts;
 pub(crate) mod manifests;
 pub(crate) mod node_agent;
+pub(crate) mod node_config;
 mod rehearsal;
 mod volume_backups;

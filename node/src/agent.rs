@@ -28,10 +28,9 @@ use quorate_reflector::client::typed::keeping_retry_after;
 use self::logind::Logind;
 use self::start::start;
 use self::stop::{leave, stop};
-use crate::agent_config::AgentConfig;
 use crate::cgroup::CgroupError;
 use crate::claim::Claim;
-use crate::config::{Config, RuntimeChoice};
+use crate::config::Config;
 use crate::containerd::{self, Containerd, ContainerdError};
 use crate::machine::LookError;
 use crate::own_node::OwnNode;
@@ -45,7 +44,7 @@ const LOCK_FILE: &str = "LOCK";
 const PART_LIMIT: Duration = Duration::from_secs(5);
 /// Given to what is left of all pods of a private runtime together to be gone.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// The longest that an agent takes to end beside [`Config::shutdown_grace`]: its four parts, the removal of its network,
+/// The longest that an agent takes to end beside the grace for its pods: its four parts, the removal of its network,
 /// what is left of its pods, its containerd, and the words to the API in between.
 const STOP_LIMIT: Duration =
     PART_LIMIT.saturating_mul(8).saturating_add(DRAIN_LIMIT).saturating_add(containerd::END_LIMIT);
@@ -138,31 +137,30 @@ struct Machine {
     runtime: Runtime,
     host: HostParts,
     own_node: OwnNode,
-    has_static_pods: bool,
 }
 
 /// Run the agent until `scope` is cancelled, or a part of the agent or of `scope` fails. Returns once everything it
 /// started is stopped, within [`stop_limit`]; to be awaited to its end. After a failure pods go on, for the next start to
 /// find them.
 pub fn run_agent(
-    settings: AgentConfig,
+    config: Config,
     env: Env,
     scope: Scope,
     client: kube::Client,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
     Box::pin(async move {
-        let directory = settings.node.root_dir.clone();
-        let has_files = settings.simulated_machine.is_none();
+        let directory = config.root_dir.clone();
+        let has_files = config.runtime.simulated_machine.is_none();
         let _alone = blocking(move || has_files.then(|| take(&directory)).transpose()).await?;
-        let scopes = Scopes::new(&settings.node.name);
+        let scopes = Scopes::new(&config.name);
         let mut held = Held::default();
-        let has_containers = settings.node.runtime != RuntimeChoice::Simulated;
-        let keeps_pods = has_containers && settings.pods.keep_pods;
-        let logind = Box::pin(Logind::start(has_containers && settings.pods.follows_logind, &env)).await;
-        let claim = Claim::new(&settings, &keeping_retry_after(client), &env).await;
-        let paths = Box::pin(paths::serve(&settings, claim.gate(), &env, &scopes.node)).await;
+        let has_containers = !config.is_simulated();
+        let keeps_pods = has_containers && config.pods.outlive_agent;
+        let logind = Box::pin(Logind::start(has_containers && config.pods.follows_logind, &env)).await;
+        let claim = Claim::new(&config, &keeping_retry_after(client), &env).await;
+        let paths = Box::pin(paths::serve(&config, claim.gate(), &env, &scopes.node)).await;
         let life = async {
-            Box::pin(start(settings, env, &scopes, &claim, paths.is_some(), &mut held)).await?;
+            Box::pin(start(config, env, &scopes, &claim, paths.is_some(), &mut held)).await?;
             std::future::pending().await
         };
         let mut has_yielded = false;

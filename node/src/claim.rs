@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tower::BoxError;
 
 use self::holder::{Holder, Machine};
-use crate::agent_config::AgentConfig;
+use crate::config::Config;
 
 const HOLDER: &str = "quorate.io/agent";
 const CERTIFICATE_EXPIRY: &str = "quorate.io/certificate-expiry";
@@ -94,10 +94,9 @@ impl Observed {
 }
 
 impl Claim {
-    pub(crate) async fn new(settings: &AgentConfig, client: &kube::Client, env: &Env) -> Arc<Self> {
-        let config = &settings.node;
+    pub(crate) async fn new(config: &Config, client: &kube::Client, env: &Env) -> Arc<Self> {
         let (address, directory) = (config.addresses.first().copied(), config.root_dir.clone());
-        let machine = match settings.simulated_machine {
+        let machine = match config.runtime.simulated_machine {
             Some(_) => Machine::of(address, None),
             None => blocking(move || Machine::of(address, Some(&directory))).await,
         };
@@ -106,9 +105,9 @@ impl Claim {
             node: config.name.clone(),
             env: env.clone(),
             client: client.clone(),
-            owns_name: settings.owns_name,
-            certificate_expiry: settings.certificate_expiry.clone(),
-            state: watch::Sender::new(if settings.owns_name { State::Held } else { State::Waiting }),
+            owns_name: config.registration.owns_name,
+            certificate_expiry: config.registration.certificate_expiry.clone(),
+            state: watch::Sender::new(if config.registration.owns_name { State::Held } else { State::Waiting }),
             is_contested: AtomicBool::new(false),
             own: Mutex::new(Own { holder, is_written: false, insists_in: 0 }),
         })

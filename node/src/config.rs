@@ -1,17 +1,30 @@
-//! What an agent is told when it starts, and where it keeps its files.
+//! Everything that an agent is started with, by subsystem, and where it keeps its files.
 
 mod network;
+pub(crate) mod runtime_handler;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use tokio::sync::watch;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Taint;
+use tokio::sync::{Notify, watch};
 
-use crate::thresholds::Thresholds;
+pub use self::network::{DnsService, NetworkConfig};
+pub use self::runtime_handler::RuntimeHandler;
+use crate::images::{CredentialProvider, VerificationPolicy};
+use crate::join::ServerTls;
+use crate::machine::{Capacity, Host, LookError, NodeResources, Reserved, SimulatedDevices};
+use crate::reverse_tunnel::ReverseTunnel;
+use crate::runtime::{RuntimeHealth, SimulatedRuntime};
+use crate::thresholds::EvictionOptions;
 
+/// The kubelet's default.
+pub const MAX_PODS: u32 = 110;
 /// Long enough for a server to finish its requests and its hooks, short enough to wait for at a terminal.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 pub(crate) const CONTAINERD_SOCKET: &str = "c.sock";
@@ -28,98 +41,176 @@ pub struct Config {
     pub name: String,
     /// The addresses other nodes and the API server reach this node by; the first one is the node's main address.
     pub addresses: Vec<IpAddr>,
+    /// Everything the agent writes lives below this directory.
+    pub root_dir: PathBuf,
+    /// The `quorate` binary, which acts as CNI plugin, DNS standby and watchdog.
+    pub binary: PathBuf,
+    pub registration: RegistrationConfig,
+    pub runtime: RuntimeConfig,
+    pub resources: ResourceConfig,
+    pub eviction: EvictionOptions,
+    pub images: ImageConfig,
+    pub pods: PodConfig,
+    pub network: NetworkConfig,
+    pub server: ServerConfig,
+}
+
+/// What the Node object and its Lease show.
+#[derive(Clone, Debug, Default)]
+pub struct RegistrationConfig {
     pub zone: Option<String>,
     /// Further labels of the Node object.
     pub labels: BTreeMap<String, String>,
-    /// Everything the agent writes lives below this directory.
-    pub root_dir: PathBuf,
-    pub runtime: RuntimeChoice,
-    /// Image archives that a private containerd is given before the node is ready.
-    pub image_archives: Vec<PathBuf>,
-    pub network: ClusterNetwork,
-    pub server: ServerConfig,
-    /// Cgroups of the pods are made below this cgroup, so that several nodes can share one machine.
-    pub cgroup_root: String,
-    /// The `quorate` binary that acts as CNI plugin.
-    pub binary: PathBuf,
-    pub max_pods: u32,
-    /// Services are not programmed when false (an external proxy does it).
-    pub run_proxy: bool,
-    /// Names are not served when false (an external DNS server does it).
-    pub run_dns: bool,
-    /// How long pods of a private containerd are given to end when the agent does: two thirds for most, the rest for those
-    /// the machine needs. Zero: they are killed.
-    pub shutdown_grace: Duration,
-    /// How little may be left of the machine before the node is under pressure.
-    pub eviction_hard: Thresholds,
+    /// The Node is created with them. A node may not change its taints afterwards.
+    pub taints: Vec<Taint>,
+    pub provider_id: Option<String>,
+    /// The Node's `ExternalIP` addresses.
+    pub external_addresses: Vec<IpAddr>,
+    /// The agent runs inside the cluster's only member, and yields its name to no other agent.
+    pub owns_name: bool,
+    /// When the node's client certificate expires. Its Lease shows this, so that no earlier one is renewed after its expiry.
+    pub certificate_expiry: Option<watch::Receiver<Timestamp>>,
+    /// Notified when the API refuses the Node for its pod range.
+    pub range_refused: Arc<Notify>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
+pub struct RuntimeConfig {
+    pub choice: RuntimeChoice,
+    /// RuntimeClass handlers of a private containerd, beside `runc`.
+    pub handlers: Vec<RuntimeHandler>,
+    /// With [`RuntimeChoice::Simulated`]: the runtime of a simulated machine, which outlives the agent. Such a node
+    /// creates no file, and enforces at-most-one Leases with a simulated watchdog.
+    pub simulated_machine: Option<SimulatedRuntime>,
+    /// Called once the container runtime answers, which needs no API server.
+    pub on_started: Option<fn()>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RuntimeChoice {
     /// A containerd that somebody else runs.
     External { address: PathBuf },
     /// A containerd started, watched and stopped by the agent, with its files below the root directory.
     Private,
     /// Containers in memory: for scale tests and where containers cannot be had.
+    #[default]
     Simulated,
 }
 
-/// The cluster's address plan as the node needs it.
+/// What pods may have of the machine.
 #[derive(Clone, Debug)]
-pub struct ClusterNetwork {
-    /// Addresses of this node's pods. When absent, the agent waits for `spec.podCIDR` of its Node object.
-    pub pod_cidr: Option<IpNet>,
-    pub service_cidr: IpNet,
-    /// The cluster IP of DNS.
-    pub dns: IpAddr,
-    /// For example `cluster.local`.
-    pub domain: String,
+pub struct ResourceConfig {
+    /// Cgroups of the pods are made below this cgroup, so that several nodes can share one machine.
+    pub cgroup_root: String,
+    pub max_pods: u32,
+    /// What pods leave to the operating system, the agent and the runtime together.
+    pub reserved: Reserved,
+    /// Extended resources that a simulated node reports. A real node has those of its device plugins.
+    pub simulated_devices: SimulatedDevices,
+    /// What a node of a simulated fleet has for pods, in place of the default capacity less reservations.
+    pub simulated_allocatable: Option<Capacity>,
 }
 
-#[derive(Clone, Debug)]
+impl Default for ResourceConfig {
+    fn default() -> Self {
+        Self {
+            cgroup_root: String::new(),
+            max_pods: MAX_PODS,
+            reserved: Reserved::default(),
+            simulated_devices: SimulatedDevices::default(),
+            simulated_allocatable: None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ImageConfig {
+    /// The runtime is given these before the node is ready.
+    pub archives: Vec<PathBuf>,
+    /// Which images on the node a pod may use without credentials that have pulled them.
+    pub verification: VerificationPolicy,
+    pub credential_providers: Vec<CredentialProvider>,
+}
+
+/// Which pods a node runs, and what becomes of them when they, the agent or the machine stop.
+#[derive(Clone, Debug, Default)]
+pub struct PodConfig {
+    /// The directory of static pods. A simulated node has none.
+    pub manifest_path: Option<PathBuf>,
+    /// Namespaced sysctls that pods may set beside the safe ones: names, or prefixes that end in `*`.
+    pub allowed_unsafe_sysctls: Vec<String>,
+    /// Serve `/var/lib/kubelet`, `/var/log/pods` and `/var/log/containers`, unless another node or a kubelet does. A simulated
+    /// node never does.
+    pub kubelet_paths: bool,
+    /// How long SIGTERM waits when a ready endpoint of a Service is deleted and has no preStop hook.
+    pub drain_delay: Duration,
+    /// How long pods of a private containerd are given to end when the agent does: two thirds for most, the rest for those
+    /// the machine needs. Zero: they are killed.
+    pub shutdown_grace: Duration,
+    /// Pods and a private containerd outlive the agent, unless the machine shuts down.
+    pub outlive_agent: bool,
+    /// Pods stop gracefully when systemd shuts the machine down.
+    pub follows_logind: bool,
+}
+
+#[derive(Clone, Debug, Default)]
 pub struct ServerConfig {
     /// No server when absent.
     pub listen: Option<SocketAddr>,
     /// Take any free port when that one is taken: simulated nodes share a machine.
     pub or_any_port: bool,
     pub tls: Option<ServerTls>,
-}
-
-/// The node's serving certificate, which may be renewed, and the authority whose client certificates are let in.
-#[derive(Clone)]
-pub struct ServerTls {
-    /// Changes only together with `leaf`, and before it.
-    pub ca_pem: watch::Receiver<String>,
-    pub leaf: watch::Receiver<Leaf>,
-}
-
-/// A certificate and its key.
-#[derive(Clone)]
-pub struct Leaf {
-    pub cert_pem: String,
-    pub key_pem: String,
-}
-
-impl std::fmt::Debug for Leaf {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Leaf")
-    }
-}
-
-impl ServerTls {
-    /// A certificate that stays the same.
-    pub fn fixed(ca_pem: String, leaf: Leaf) -> Self {
-        Self { ca_pem: watch::Sender::new(ca_pem).subscribe(), leaf: watch::Sender::new(leaf).subscribe() }
-    }
-}
-
-impl std::fmt::Debug for ServerTls {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ServerTls")
-    }
+    /// How members reach the server if they cannot connect to it.
+    pub reverse_tunnel: Option<ReverseTunnel>,
+    /// The caller's own metrics, which `/metrics` serves after the node's.
+    pub metrics: prometheus::Registry,
 }
 
 impl Config {
+    /// A node with a simulated runtime, and without an address or a server.
+    pub fn new(name: String, root_dir: PathBuf) -> Self {
+        Self {
+            name,
+            addresses: Vec::new(),
+            root_dir,
+            binary: PathBuf::new(),
+            registration: RegistrationConfig::default(),
+            runtime: RuntimeConfig::default(),
+            resources: ResourceConfig::default(),
+            eviction: EvictionOptions::default(),
+            images: ImageConfig::default(),
+            pods: PodConfig::default(),
+            network: NetworkConfig::default(),
+            server: ServerConfig::default(),
+        }
+    }
+
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.runtime.choice == RuntimeChoice::Simulated
+    }
+
+    /// `None` for a simulated node.
+    pub(crate) fn host(&self) -> Option<Host<'_>> {
+        (!self.is_simulated()).then(|| Host { root_dir: &self.root_dir, cgroup_root: &self.resources.cgroup_root })
+    }
+
+    pub(crate) async fn measure_resources(&self) -> Result<NodeResources, LookError> {
+        match self.resources.simulated_allocatable.clone() {
+            Some(allocatable) => Ok(NodeResources::exactly(allocatable)),
+            None => NodeResources::measure(self.host(), &self.eviction.hard, self.resources.reserved).await,
+        }
+    }
+
+    pub(crate) fn runtime_health(&self) -> RuntimeHealth {
+        match &self.runtime.choice {
+            RuntimeChoice::External { address } => RuntimeHealth::external(address),
+            RuntimeChoice::Private => {
+                RuntimeHealth::private(&self.containerd_socket(), &self.containerd_dir().join("containerd.log"))
+            }
+            RuntimeChoice::Simulated => RuntimeHealth::default(),
+        }
+    }
+
     /// The node's main address.
     pub fn address(&self) -> Option<IpAddr> {
         self.addresses.first().copied()

@@ -14,12 +14,11 @@ use quorate_env::{Clock, Scope, blocking};
 use sha2::{Digest, Sha256};
 use tokio::process::{Child, Command};
 
-use crate::config::{CONTAINERD_SOCKET, Config};
+use crate::config::{CONTAINERD_SOCKET, Config, runtime_handler};
 use crate::runtime::CriRuntime;
 use crate::runtime::cri::CniPlaces;
 
 mod archive;
-mod handler;
 mod import;
 mod pause;
 mod registries;
@@ -27,7 +26,6 @@ pub(crate) mod state;
 pub(crate) mod strays;
 
 pub(crate) use archive::archive_image_names;
-pub use handler::RuntimeHandler;
 pub use import::import_archives;
 pub use pause::IMAGE as PAUSE_IMAGE;
 
@@ -89,28 +87,13 @@ pub fn socket(config: &Config) -> PathBuf {
 impl Containerd {
     /// Its files are written; nothing runs yet. Whoever has the value can stop what [`Containerd::launch`] starts, also
     /// when that is cut off.
-    pub async fn configure(
-        config: &Config,
-        handlers: &[RuntimeHandler],
-        clock: &Clock,
-    ) -> Result<Self, ContainerdError> {
-        let own = CniPlaces { bin_dir: config.cni_bin_dir(), conf_dir: config.cni_conf_dir() };
-        Self::configure_with_cni(config, handlers, own, clock).await
-    }
-
-    /// As [`Containerd::configure`], with CNI directories that may be another plugin's.
-    pub(crate) async fn configure_with_cni(
-        config: &Config,
-        handlers: &[RuntimeHandler],
-        cni: CniPlaces,
-        clock: &Clock,
-    ) -> Result<Self, ContainerdError> {
+    pub async fn configure(config: &Config, clock: &Clock) -> Result<Self, ContainerdError> {
         let socket = socket(config);
         if socket.as_os_str().len() > SOCKET_PATH_MAX {
             return Err(ContainerdError::SocketPath(socket.display().to_string()));
         }
-        let (all, handlers) = (config.clone(), handler::tables(handlers));
-        let (snapshotter, is_reconfigured) = blocking(move || write_files(&all, &cni, &handlers)).await?;
+        let config_copy = config.clone();
+        let (snapshotter, is_reconfigured) = blocking(move || write_files(&config_copy)).await?;
         let directory = config.containerd_dir();
         Ok(Self {
             directory,
@@ -226,7 +209,7 @@ impl Containerd {
 
     /// Load image archives, and the sandbox image if it is not there.
     pub async fn load_images(&self, config: &Config, runtime: &CriRuntime) -> Result<(), ContainerdError> {
-        import_archives(&self.socket, Some(self.snapshotter), &config.image_archives).await?;
+        import_archives(&self.socket, Some(self.snapshotter), &config.images.archives).await?;
         if matches!(runtime.image_status(PAUSE_IMAGE).await, Ok(Some(_))) {
             return Ok(());
         }
@@ -332,7 +315,9 @@ fn remove_if_there(path: &Path) -> Result<(), ContainerdError> {
 }
 
 /// Returns the snapshotter that was chosen, and whether the configuration has changed.
-fn write_files(config: &Config, cni: &CniPlaces, handlers: &str) -> Result<(&'static str, bool), ContainerdError> {
+fn write_files(config: &Config) -> Result<(&'static str, bool), ContainerdError> {
+    let cni = &config.cni_places();
+    let handlers = &runtime_handler::tables(&config.runtime.handlers);
     let directory = config.containerd_dir();
     let registries = directory.join(CERTS_DIR);
     let file = |path: &Path, source| ContainerdError::File { path: path.display().to_string(), source };

@@ -28,7 +28,6 @@ use tokio_util::sync::CancellationToken;
 use self::holder::{Holder, Name};
 use self::simulated::SimulatedWatchdog;
 use self::watchdog::{Permit, Table, boottime};
-use crate::agent_config::AgentConfig;
 use crate::cgroup::Cgroups;
 use crate::config::{Config, RuntimeChoice};
 use crate::proto;
@@ -115,23 +114,24 @@ impl Shared {
 }
 
 /// Labels the node if it can enforce Leases, and only then, whatever labels it was configured with.
-pub(crate) async fn advertise(settings: &mut AgentConfig, env: &Env) {
-    let config = &mut settings.node;
-    config.labels.remove(NODE_LABEL);
-    let enforces = if config.runtime == RuntimeChoice::Simulated {
-        settings.simulated_machine.is_some()
+pub(crate) async fn advertise(config: &mut Config, env: &Env) {
+    config.registration.labels.remove(NODE_LABEL);
+    let enforces = if config.is_simulated() {
+        config.runtime.simulated_machine.is_some()
     } else {
         !has_systemd_cgroups(config, env).await
-            && Cgroups::find(&config.cgroup_root, env.clock.clone()).await.is_ok_and(|found| found.limits_processes())
+            && Cgroups::find(&config.resources.cgroup_root, env.clock.clone())
+                .await
+                .is_ok_and(|found| found.limits_processes())
     };
     if enforces {
-        config.labels.insert(NODE_LABEL.to_owned(), "true".to_owned());
+        config.registration.labels.insert(NODE_LABEL.to_owned(), "true".to_owned());
     }
 }
 
 /// False while the runtime does not answer; should it turn out to have them, the node refuses marked pods.
 async fn has_systemd_cgroups(config: &Config, env: &Env) -> bool {
-    let RuntimeChoice::External { address } = &config.runtime else { return false };
+    let RuntimeChoice::External { address } = &config.runtime.choice else { return false };
     let scope = Scope::root("cgroup-driver");
     let _ends_the_tasks = scope.token().drop_guard();
     match crate::runtime::CriRuntime::connect(address, env.clock.clone(), &scope) {
@@ -172,15 +172,14 @@ pub(crate) enum Enforcement {
 impl Enforcement {
     /// Starts fencing if the machine can enforce it. A simulated node has no `cgroups`.
     pub(crate) async fn start(
-        settings: &AgentConfig,
+        config: &Config,
         cgroups: Option<&Cgroups>,
         client: &kube::Client,
         events: &Recorder,
         env: &Env,
         scope: &Scope,
     ) -> Self {
-        let config = &settings.node;
-        let cgroups = match (cgroups, &settings.simulated_machine) {
+        let cgroups = match (cgroups, &config.runtime.simulated_machine) {
             (Some(cgroups), _) if cgroups.limits_processes() => cgroups,
             (None, Some(runtime)) => {
                 return Self::Simulated(

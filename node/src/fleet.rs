@@ -28,12 +28,10 @@ pub use self::access::Access;
 pub use self::likeness::stand_in_for;
 use self::watches::{Deliveries, Route};
 use crate::agent::AgentError;
-use crate::agent_config::AgentConfig;
 use crate::config::{Config, RuntimeChoice, pods_that_fit};
 use crate::devices::Devices;
 use crate::fencing::Enforcement;
 use crate::images::Images;
-use crate::machine::NodeResources;
 use crate::objects::Objects;
 use crate::own_node::{self, OwnNode};
 use crate::pod::manager::{self, Feed};
@@ -41,7 +39,7 @@ use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
 use crate::pod_spec::fields::Allocatable;
 use crate::registration::Registration;
-use crate::runtime::{Runtime, RuntimeHealth, SimulatedRuntime};
+use crate::runtime::{Runtime, SimulatedRuntime};
 use crate::seats::limited;
 
 /// Nodes that register at once.
@@ -67,7 +65,7 @@ const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the po
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server
 /// settings are not used. `client` must be allowed to act for all of them.
 pub fn run_agents(
-    configs: Vec<AgentConfig>,
+    configs: Vec<Config>,
     access: Access,
     env: Env,
     scope: Scope,
@@ -80,8 +78,8 @@ pub fn run_agents(
             let (mut publishers, mut nodes) = (BTreeMap::new(), BTreeMap::new());
             for config in configs.iter().filter(|_| !is_connected) {
                 let (publisher, node) = watch::channel(None);
-                publishers.insert(config.node.name.clone(), publisher);
-                nodes.insert(config.node.name.clone(), node);
+                publishers.insert(config.name.clone(), publisher);
+                nodes.insert(config.name.clone(), node);
             }
             if is_connected {
                 env.clock.sleep(REVOCATION_REACH).await;
@@ -150,7 +148,7 @@ struct Clients {
 
 impl Fleet {
     /// Returns where the pods of each node that has a range go.
-    async fn start_all(&self, configs: Vec<AgentConfig>) -> Result<BTreeMap<String, Route>, AgentError> {
+    async fn start_all(&self, configs: Vec<Config>) -> Result<BTreeMap<String, Route>, AgentError> {
         let count = configs.len();
         let starts = futures::stream::iter(configs).map(|config| self.start(config));
         let started: Vec<_> = starts.buffer_unordered(REGISTRATIONS_IN_FLIGHT).try_collect().await?;
@@ -202,14 +200,14 @@ impl Fleet {
         None
     }
 
-    fn start(&self, settings: AgentConfig) -> BoxFuture<'_, Result<Option<(String, Route)>, AgentError>> {
-        let AgentConfig { node: mut config, eviction, drain_delay, fleet, .. } = settings;
+    fn start(&self, mut config: Config) -> BoxFuture<'_, Result<Option<(String, Route)>, AgentError>> {
         Box::pin(async move {
-            (config.runtime, config.addresses, config.server.listen) = (RuntimeChoice::Simulated, Vec::new(), None);
-            let resources = match fleet.simulated_allocatable.clone() {
-                Some(allocatable) => NodeResources::exactly(allocatable),
-                None => NodeResources::measure(&config, fleet.reserved()).await?,
-            };
+            config.runtime.choice = RuntimeChoice::Simulated;
+            config.addresses.clear();
+            config.registration.external_addresses.clear();
+            config.server.listen = None;
+
+            let resources = config.measure_resources().await?;
             resources.check().map_err(AgentError::Part)?;
             let scope = self.scope.child(&config.name);
             let Clients { heartbeats, pods: client, objects, node: watched } =
@@ -218,10 +216,9 @@ impl Fleet {
                 })?;
             let events = Recorder::start(&config.name, client.clone(), &self.env, &scope);
             let registration = |config: &Arc<Config>, runtime: &Runtime| {
-                let seen = (runtime.clone(), Arc::new(RuntimeHealth::new(config)), resources.capacity.clone());
+                let seen = (runtime.clone(), Arc::new(config.runtime_health()), &resources);
                 let (client, network_ready) = (heartbeats.clone(), watch::channel(true).1);
                 Registration::new(config.clone(), self.env.clone(), client, seen, events.clone(), network_ready)
-                    .with_settings(&fleet, &resources)
                     .watching(watched.clone())
                     .in_fleet()
             };
@@ -234,8 +231,8 @@ impl Fleet {
                 first.never_ready(NO_RANGE).start(node.status, &scope);
                 return Ok(None);
             };
-            config.max_pods = config.max_pods.min(pods_that_fit(range));
-            let (config, shared) = (Arc::new(config), Arc::new(Shared::new(drain_delay).in_fleet(self.turns.clone())));
+            config.resources.max_pods = config.resources.max_pods.min(pods_that_fit(range));
+            let (config, shared) = (Arc::new(config), Arc::new(Shared::default().in_fleet(self.turns.clone())));
             let runtime = Runtime::Simulated(SimulatedRuntime::new(self.env.clone(), range));
             registration(&config, &runtime).with_pressure(shared.pressure.subscribe()).start(node.status, &scope);
 
@@ -254,7 +251,7 @@ impl Fleet {
                 foreign_pods: None,
                 node: Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes },
             };
-            crate::eviction::start(runner.clone(), shared.clone(), eviction, &scope).await?;
+            crate::eviction::start(runner.clone(), shared.clone(), &scope).await?;
             let (route, pods) = mpsc::channel(QUEUED_EVENTS);
             let pods = Some(pods).filter(|_| !matches!(self.access, Access::Connected { .. }));
             manager::spawn(runner, shared, Some(Feed { pods, node: watched }), &scope);

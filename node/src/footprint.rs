@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 
 use quorate_env::blocking;
 use quorate_env::durable::{self, Access};
-use quorate_node_network::{cni, network};
+use quorate_node_network::cni;
+use quorate_node_network::network::Without;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
+use crate::config::{Config, DnsService, NetworkConfig, ResourceConfig, RuntimeChoice, RuntimeConfig};
+use crate::join::ClusterNetwork;
 use crate::runtime::cri::CniPlaces;
 
 pub(crate) const FOOTPRINT_FILE: &str = "footprint.json";
@@ -29,20 +31,20 @@ pub(crate) struct Footprint {
 }
 
 impl Footprint {
-    pub(crate) fn of(config: &Config, network: &network::Settings) -> Self {
+    pub(crate) fn of(config: &Config, cni: &CniPlaces) -> Self {
         Self {
             node: config.name.clone(),
-            containerd_address: match &config.runtime {
+            containerd_address: match &config.runtime.choice {
                 RuntimeChoice::External { address } => {
                     Some(std::path::absolute(address).unwrap_or_else(|_| address.clone()))
                 }
                 RuntimeChoice::Private | RuntimeChoice::Simulated => None,
             },
-            cgroup_root: config.cgroup_root.clone(),
-            dns: network.ipv4_dns(),
-            cni_bin_dir: network.cni.bin_dir.clone(),
-            cni_conf_dir: network.cni.conf_dir.clone(),
-            is_cni_outside: network.cni.conf_dir != config.cni_conf_dir(),
+            cgroup_root: config.resources.cgroup_root.clone(),
+            dns: config.served_ipv4_dns(),
+            cni_bin_dir: cni.bin_dir.clone(),
+            cni_conf_dir: cni.conf_dir.clone(),
+            is_cni_outside: cni.conf_dir != config.cni_conf_dir(),
         }
     }
 
@@ -59,14 +61,6 @@ impl Footprint {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
         }
-    }
-
-    /// Of the plugin that has connected the pods, and must release their addresses.
-    pub(crate) fn cni_places(&self, config: &Config) -> CniPlaces {
-        if self.is_cni_outside {
-            return CniPlaces { bin_dir: self.cni_bin_dir.clone(), conf_dir: self.cni_conf_dir.clone() };
-        }
-        CniPlaces { bin_dir: config.cni_bin_dir(), conf_dir: config.cni_conf_dir() }
     }
 
     /// Ours in the directories of the machine's containerd.
@@ -89,29 +83,25 @@ impl Footprint {
 
     /// As much of the node's configuration as names places.
     pub(crate) fn config(&self, root: &Path) -> std::io::Result<Config> {
-        let dns = self.dns.unwrap_or(Ipv4Addr::UNSPECIFIED).into();
-        Ok(Config {
-            name: self.node.clone(),
-            addresses: Vec::new(),
-            zone: None,
-            labels: std::collections::BTreeMap::new(),
-            root_dir: root.to_owned(),
-            runtime: RuntimeChoice::Private,
-            image_archives: Vec::new(),
-            network: ClusterNetwork {
-                pod_cidr: None,
-                service_cidr: ipnet::IpNet::default(),
-                dns,
-                domain: String::new(),
+        let network = NetworkConfig {
+            cluster: ClusterNetwork {
+                dns: self.dns.unwrap_or(Ipv4Addr::UNSPECIFIED).into(),
+                ..ClusterNetwork::default()
             },
-            server: ServerConfig { listen: None, or_any_port: false, tls: None },
-            cgroup_root: self.cgroup_root.clone(),
+            dns: if self.dns.is_some() { DnsService::BuiltIn } else { DnsService::External },
+            // The plugin that has connected the pods must release their addresses.
+            without: Without { pod_network: self.is_cni_outside, ..Without::default() },
+            cni_bin_dir: Some(self.cni_bin_dir.clone()),
+            cni_conf_dir: Some(self.cni_conf_dir.clone()),
+            ..NetworkConfig::default()
+        };
+
+        Ok(Config {
             binary: std::env::current_exe()?,
-            max_pods: 0,
-            run_proxy: true,
-            run_dns: self.dns.is_some(),
-            shutdown_grace: std::time::Duration::ZERO,
-            eviction_hard: crate::thresholds::Thresholds::default(),
+            runtime: RuntimeConfig { choice: RuntimeChoice::Private, ..RuntimeConfig::default() },
+            resources: ResourceConfig { cgroup_root: self.cgroup_root.clone(), ..ResourceConfig::default() },
+            network,
+            ..Config::new(self.node.clone(), root.to_owned())
         })
     }
 }

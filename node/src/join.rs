@@ -16,11 +16,13 @@ use quorate_env::Env;
 
 pub use self::ask::post;
 use self::ask::{Credential, FirstContact};
+pub use self::grant::{ClusterNetwork, Leaf, ServerTls};
 pub use self::membership::Membership;
 use self::membership::{FILE, Record, Standing};
 
 mod addresses;
 mod ask;
+mod grant;
 mod membership;
 mod pod_range;
 mod renewal;

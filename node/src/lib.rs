@@ -23,12 +23,12 @@
 //! # Module order
 //! A module imports only from the lines above its own.
 //! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
-//! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
+//! 2. `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `csi`
-//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `devices`, `reverse_tunnel`
-//! 5. `containerd`, `footprint`, `doctor`, `volume_backup`
-//! 6. `agent_config`
-//! 7. `claim`, `fencing`
+//! 4. `machine`, `logs`, `images`, `probes`, `devices`, `reverse_tunnel`
+//! 5. `config`
+//! 6. `volumes`, `containerd`, `footprint`, `doctor`
+//! 7. `claim`, `fencing`, `volume_backup`
 //! 8. `pod`, `registration`
 //! 9. `stats`, `static_pods`
 //! 10. `eviction`, `server`, `pod_resources`
@@ -36,7 +36,6 @@
 //! 12. `fleet`, `reset`
 
 pub mod agent;
-mod agent_config;
 pub mod balancer;
 pub mod cgroup;
 mod claim;
@@ -80,9 +79,4 @@ mod volume_backup;
 pub mod volumes;
 
 pub use agent::run_agent;
-pub use agent_config::AgentConfig;
-pub use agent_config::fleet::FleetSettings;
-pub use agent_config::network::NetworkSettings;
-pub use agent_config::paths::PathSettings;
-pub use agent_config::pods::PodSettings;
-pub use config::{Config, RuntimeChoice};
+pub use config::Config;

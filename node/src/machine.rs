@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::NodeSystemInfo;
 use quorate_env::blocking;
 
 use crate::cgroup::Cgroups;
-use crate::config::{Config, RuntimeChoice};
 use crate::thresholds::{Signal, Thresholds};
 
 mod reserved;
@@ -46,9 +45,8 @@ impl LookError {
 }
 
 /// Whether containers can be held to profiles of AppArmor.
-pub async fn has_apparmor(config: &Config) -> bool {
-    config.runtime == RuntimeChoice::Simulated
-        || tokio::fs::read_to_string(APPARMOR).await.is_ok_and(|text| text.starts_with('Y'))
+pub async fn has_apparmor(is_simulated: bool) -> bool {
+    is_simulated || tokio::fs::read_to_string(APPARMOR).await.is_ok_and(|text| text.starts_with('Y'))
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,21 +56,25 @@ pub struct Capacity {
     pub disk_bytes: i64,
 }
 
+/// Where the resources of a node with real containers are measured.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Host<'a> {
+    pub(crate) root_dir: &'a Path,
+    pub(crate) cgroup_root: &'a str,
+}
+
 impl Capacity {
     /// Of the node, as it tells.
-    pub async fn of(config: &Config) -> Result<Self, LookError> {
-        match config.runtime {
-            RuntimeChoice::Simulated => Ok(SIMULATED),
-            RuntimeChoice::External { .. } | RuntimeChoice::Private => {
-                let mut capacity = Self::of_machine(config.root_dir.clone()).await?;
-                if let Ok(cgroups) = Cgroups::find(&config.cgroup_root, quorate_env::Clock::real()).await
-                    && let Some(limit) = cgroups.node_usage().await.memory.limit
-                {
-                    capacity.memory_bytes = capacity.memory_bytes.min(limit);
-                }
-                Ok(capacity)
-            }
+    pub(crate) async fn of(host: Option<Host<'_>>) -> Result<Self, LookError> {
+        let Some(host) = host else { return Ok(SIMULATED) };
+
+        let mut capacity = Self::of_machine(host.root_dir.to_owned()).await?;
+        if let Ok(cgroups) = Cgroups::find(host.cgroup_root, quorate_env::Clock::real()).await
+            && let Some(limit) = cgroups.node_usage().await.memory.limit
+        {
+            capacity.memory_bytes = capacity.memory_bytes.min(limit);
         }
+        Ok(capacity)
     }
 
     async fn of_machine(directory: PathBuf) -> Result<Self, LookError> {

@@ -1,7 +1,6 @@
 //! The Node object and its Lease: made at the start, kept up to date while the agent runs.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,10 +20,8 @@ use quorate_node_network::outage::{self, lease_delay};
 use quorate_node_network::{SERVER_PORT, network};
 use quorate_reflector::client::typed;
 
-use crate::agent_config::fleet::FleetSettings;
-use crate::agent_config::network::NetworkSettings;
 use crate::claim::Claim;
-use crate::config::{Config, RuntimeChoice};
+use crate::config::Config;
 use crate::devices::Devices;
 use crate::huge_pages;
 use crate::machine::{self, Capacity, Levels, NodeResources, Pressure};
@@ -84,10 +81,6 @@ pub struct Registration {
     /// Huge pages and simulated devices, all of which are allocatable.
     unreserved: BTreeMap<String, Quantity>,
     devices: Option<Arc<Devices>>,
-    /// Only a new Node gets them.
-    taints: Vec<Taint>,
-    provider_id: Option<String>,
-    external_addresses: Vec<IpAddr>,
     network_faults: Faults,
     /// Parts of the agent that say why the node cannot run pods yet.
     network_ready: tokio::sync::watch::Receiver<bool>,
@@ -103,7 +96,6 @@ pub struct Registration {
     /// Why the node is not ready for good.
     never_ready: Option<&'static str>,
     claim: Option<Arc<Claim>>,
-    range_refused: Arc<tokio::sync::Notify>,
     is_shutting_down: Option<tokio::sync::watch::Receiver<bool>>,
 }
 
@@ -122,21 +114,26 @@ struct Reported {
 }
 
 impl Registration {
-    pub fn new(
+    pub(crate) fn new(
         config: Arc<Config>,
         env: Env,
         client: kube::Client,
-        (runtime, health, capacity): (Runtime, Arc<RuntimeHealth>, Capacity),
+        (runtime, health, resources): (Runtime, Arc<RuntimeHealth>, &NodeResources),
         events: Recorder,
         network_ready: tokio::sync::watch::Receiver<bool>,
     ) -> Self {
+        let pages = resources.huge_pages.iter().map(|(size, bytes)| {
+            (format!("{}{}", huge_pages::PREFIX, huge_pages::quantity(*size)), huge_pages::quantity(*bytes))
+        });
+        let devices = config.resources.simulated_devices.counts().iter().filter(|_| runtime.is_simulated());
+        let devices = devices.map(|(name, count)| (name.clone(), count.to_string()));
+        let unreserved = pages.chain(devices).map(|(name, amount)| (name, Quantity(amount))).collect();
+
         Self {
-            allocatable: capacity.allocatable(&config.eviction_hard),
-            unreserved: BTreeMap::new(),
+            capacity: resources.capacity.clone(),
+            allocatable: resources.allocatable(),
+            unreserved,
             devices: None,
-            taints: Vec::new(),
-            provider_id: None,
-            external_addresses: Vec::new(),
             network_faults: Faults::default(),
             rare_report_period: env.random.jitter(RARE_REPORT_PERIOD, 1.0),
             config,
@@ -145,7 +142,6 @@ impl Registration {
             runtime,
             health,
             events,
-            capacity,
             network_ready,
             told: Mutex::default(),
             evicting: None,
@@ -154,24 +150,12 @@ impl Registration {
             is_in_large_cluster: AtomicBool::new(false),
             never_ready: None,
             claim: None,
-            range_refused: Arc::default(),
             is_shutting_down: None,
         }
     }
 
-    pub(crate) fn with_settings(self, settings: &FleetSettings, resources: &NodeResources) -> Self {
-        let (taints, provider_id) = (settings.taints.clone(), settings.provider_id.clone());
-        let pages = resources.huge_pages.iter().map(|(size, bytes)| {
-            (format!("{}{}", huge_pages::PREFIX, huge_pages::quantity(*size)), huge_pages::quantity(*bytes))
-        });
-        let devices = settings.simulated_devices.counts().iter().filter(|_| self.runtime.is_simulated());
-        let devices = devices.map(|(name, count)| (name.clone(), count.to_string()));
-        let unreserved = pages.chain(devices).map(|(name, amount)| (name, Quantity(amount))).collect();
-        Self { allocatable: resources.allocatable(), unreserved, taints, provider_id, ..self }
-    }
-
-    pub(crate) fn with_network(self, settings: &NetworkSettings, network_faults: Faults) -> Self {
-        Self { external_addresses: settings.external_addresses.clone(), network_faults, ..self }
+    pub(crate) fn with_network_faults(self, network_faults: Faults) -> Self {
+        Self { network_faults, ..self }
     }
 
     pub(crate) fn with_devices(self, devices: Arc<Devices>) -> Self {
@@ -180,10 +164,6 @@ impl Registration {
 
     pub(crate) fn with_pressure(self, pressure: tokio::sync::watch::Receiver<Pressure>) -> Self {
         Self { evicting: Some(pressure), ..self }
-    }
-
-    pub(crate) fn with_range_refused(self, range_refused: Arc<tokio::sync::Notify>) -> Self {
-        Self { range_refused, ..self }
     }
 
     pub(crate) fn with_claim(self, claim: Arc<Claim>) -> Self {
@@ -249,7 +229,7 @@ impl Registration {
                 let known = api.get(&self.config.name).await?;
                 let range = |node: &Node| node.spec.as_ref()?.pod_cidr.clone();
                 if range(&known).zip(range(&wanted)).is_some_and(|(stored, own)| stored != own) {
-                    self.range_refused.notify_one();
+                    self.config.registration.range_refused.notify_one();
                 }
                 let mut labels = serde_json::json!(wanted.metadata.labels);
                 for key in dropped_labels(&known, &wanted) {
@@ -257,9 +237,10 @@ impl Registration {
                 }
                 let annotations = &wanted.metadata.annotations;
                 let mut patch = serde_json::json!({"metadata": {"labels": labels, "annotations": annotations}});
-                Box::pin(external_addresses::withdraw(&api, &known, &self.external_addresses)).await?;
+                Box::pin(external_addresses::withdraw(&api, &known, &self.config.registration.external_addresses))
+                    .await?;
                 patch["metadata"]["annotations"][external_addresses::ANNOTATION] =
-                    external_addresses::annotation(&self.external_addresses).into();
+                    external_addresses::annotation(&self.config.registration.external_addresses).into();
                 if let Some(id) = self.missing_provider_id(&known) {
                     patch["spec"] = serde_json::json!({"providerID": id});
                 }
@@ -268,7 +249,7 @@ impl Registration {
             }
             // Members of all releases use these words for a range that is not the node's own.
             Err(kube::Error::Api(status)) if status.code == 403 && status.message.contains("pod CIDR") => {
-                self.range_refused.notify_one();
+                self.config.registration.range_refused.notify_one();
                 Err(kube::Error::Api(status))
             }
             other => other,
@@ -277,7 +258,7 @@ impl Registration {
 
     /// The API lets a Node's `providerID` be set, but never changed.
     fn missing_provider_id(&self, known: &Node) -> Option<&str> {
-        let (own, name) = (self.provider_id.as_deref()?, &self.config.name);
+        let (own, name) = (self.config.registration.provider_id.as_deref()?, &self.config.name);
         let stored = known.spec.as_ref().and_then(|spec| spec.provider_id.as_deref()).unwrap_or_default();
         if !stored.is_empty() && stored != own {
             let message = format!(
@@ -292,7 +273,7 @@ impl Registration {
 
     fn log_missing_taints(&self, known: &Node) {
         let stored = known.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
-        for Taint { key, value, effect, .. } in &self.taints {
+        for Taint { key, value, effect, .. } in &self.config.registration.taints {
             if !stored.iter().any(|one| (&one.key, &one.value, &one.effect) == (key, value, effect)) {
                 tracing::info!(
                     key,
@@ -312,15 +293,17 @@ impl Registration {
             ("beta.kubernetes.io/os".to_owned(), "linux".to_owned()),
             ("beta.kubernetes.io/arch".to_owned(), arch.to_owned()),
         ]);
-        labels.extend(self.config.zone.iter().map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())));
-        labels.extend(self.config.labels.clone());
-        let told: Vec<&str> = self.config.labels.keys().map(String::as_str).collect();
+        labels.extend(
+            self.config.registration.zone.iter().map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())),
+        );
+        labels.extend(self.config.registration.labels.clone());
+        let told: Vec<&str> = self.config.registration.labels.keys().map(String::as_str).collect();
         let mut annotations = BTreeMap::from([(ANNOTATION_LABELS.to_owned(), told.join(","))]);
         annotations
             .extend(self.is_in_fleet.then(|| (node_object::VOLUMES_DIRECTORY.to_owned(), "/simulated".to_owned())));
-        let external = external_addresses::annotation(&self.external_addresses);
+        let external = external_addresses::annotation(&self.config.registration.external_addresses);
         annotations.extend(external.map(|list| (external_addresses::ANNOTATION.to_owned(), list)));
-        let cidr = self.config.network.pod_cidr.map(|cidr| cidr.to_string());
+        let cidr = self.config.network.cluster.pod_cidr.map(|cidr| cidr.to_string());
         Node {
             metadata: ObjectMeta {
                 name: Some(name.clone()),
@@ -331,8 +314,8 @@ impl Registration {
             spec: Some(NodeSpec {
                 pod_cidrs: cidr.clone().map(|cidr| vec![cidr]),
                 pod_cidr: cidr,
-                provider_id: self.provider_id.clone(),
-                taints: Some(self.taints.clone()).filter(|taints| !taints.is_empty()),
+                provider_id: self.config.registration.provider_id.clone(),
+                taints: Some(self.config.registration.taints.clone()).filter(|taints| !taints.is_empty()),
                 ..Default::default()
             }),
             status: None,
@@ -478,7 +461,7 @@ impl Registration {
             .iter()
             .map(|ip| NodeAddress { type_: "InternalIP".into(), address: ip.to_string() })
             .collect();
-        addresses.extend(self.external_addresses.iter().map(external_addresses::entry));
+        addresses.extend(self.config.registration.external_addresses.iter().map(external_addresses::entry));
         // kube-apiserver would resolve and dial the name of a node that does not exist.
         if !self.is_in_fleet {
             addresses.push(NodeAddress { type_: "Hostname".into(), address: self.config.name.clone() });
@@ -510,7 +493,7 @@ impl Registration {
             ("cpu".to_owned(), Quantity(cpu)),
             ("memory".to_owned(), Quantity(format!("{}Ki", capacity.memory_bytes / 1024))),
             ("ephemeral-storage".to_owned(), Quantity(format!("{}Ki", capacity.disk_bytes / 1024))),
-            ("pods".to_owned(), Quantity(self.config.max_pods.to_string())),
+            ("pods".to_owned(), Quantity(self.config.resources.max_pods.to_string())),
         ]);
         all
     }
@@ -534,7 +517,7 @@ impl Registration {
         if let Some(pressure) = &self.evicting {
             return *pressure.borrow();
         }
-        if self.config.runtime == RuntimeChoice::Simulated {
+        if self.config.is_simulated() {
             return Pressure::default();
         }
         let images = match self.runtime.images_dir().await {
@@ -546,7 +529,7 @@ impl Registration {
         };
         let directory = self.config.root_dir.clone();
         match Levels::of_machine(directory.clone(), images.unwrap_or(directory)).await {
-            Ok(levels) => Pressure::of(&levels, &self.config.eviction_hard),
+            Ok(levels) => Pressure::of(&levels, &self.config.eviction.hard),
             Err(error) => {
                 let source = std::error::Error::source(&error).map(ToString::to_string);
                 tracing::warn!(%error, source, "how much is left of the machine is not known");

@@ -134,8 +134,12 @@ impl Reset {
             let netlink = netlink::open(&scope).map_err(failed("netlink"))?;
             let removed = netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
             removed.map_err(failed("the pods' interfaces"))?;
-            network::remove(&config.network_settings(), env, &scope).await.map_err(failed("rules and routes"))?;
-            Cgroups::find(&config.cgroup_root, env.clock.clone()).await.map_err(failed("cgroups"))?.remove_all().await;
+            network::remove(&config.network_removal(), env, &scope).await.map_err(failed("rules and routes"))?;
+            Cgroups::find(&config.resources.cgroup_root, env.clock.clone())
+                .await
+                .map_err(failed("cgroups"))?
+                .remove_all()
+                .await;
             Footprint::remove_cni_files(&self.root).await;
         }
         let mut paths = self.paths.into_iter().filter(|path| path.symlink_metadata().is_ok());
@@ -147,9 +151,7 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
     let (supervision, is_shared) = (scope.child("containerd"), footprint.containerd_address.is_some());
     let mut private = None;
     if !is_shared {
-        let containerd = Containerd::configure_with_cni(config, &[], footprint.cni_places(config), &env.clock)
-            .await
-            .map_err(failed("containerd"))?;
+        let containerd = Containerd::configure(config, &env.clock).await.map_err(failed("containerd"))?;
         if let Err(error) = containerd.launch(&supervision).await {
             containerd.stop().await;
             return Err(failed("containerd")(error));

@@ -27,7 +27,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::agent_config::AgentConfig;
 use crate::config::{Config, ServerConfig};
 use crate::machine::Capacity;
 use crate::pod::manager::Pods;
@@ -90,8 +89,9 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    pub(crate) fn new(host: Option<HostParts>, settings: &AgentConfig) -> Self {
-        let (certificate_expiry, registry) = (settings.certificate_expiry.clone(), settings.metrics.clone());
+    pub(crate) fn new(host: Option<HostParts>, config: &Config) -> Self {
+        let (certificate_expiry, registry) =
+            (config.registration.certificate_expiry.clone(), config.server.metrics.clone());
         Self { host, certificate_expiry, registry, ..Self::default() }
     }
 }

@@ -71,7 +71,8 @@ pub(crate) async fn start(
 impl Source {
     /// Adds the last good versions that the cache lacks, as it does after a reboot.
     async fn restore(&mut self) {
-        let machine = admission::Machine { has_apparmor: machine::has_apparmor(&self.runner.config).await };
+        let machine =
+            admission::Machine { has_apparmor: machine::has_apparmor(self.runner.config.is_simulated()).await };
         let copies = saved::load(&self.runner.config.root_dir).await.inspect_err(|error| self.report_copy(error));
 
         for (file, text) in copies.unwrap_or_default() {
@@ -89,7 +90,8 @@ impl Source {
             return;
         }
 
-        let machine = admission::Machine { has_apparmor: machine::has_apparmor(&self.runner.config).await };
+        let machine =
+            admission::Machine { has_apparmor: machine::has_apparmor(self.runner.config.is_simulated()).await };
         match &files {
             Ok(files) => {
                 let manifests = self.update(files, machine);

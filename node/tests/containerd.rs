@@ -26,8 +26,8 @@ use libtest_mimic::{Arguments, Completion, Trial};
 use machine::Machine;
 use quorate_env::{Clock, Env, Scope};
 use quorate_node::containerd::Containerd;
+use quorate_node::run_agent;
 use quorate_node::runtime::{CriRuntime, Runtime};
-use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 
 fn pod(name: &str, mut spec: Value) -> Value {
@@ -109,7 +109,7 @@ fn real_containers_from_start_to_end() {
 /// The agent ends in order when the story does.
 async fn while_an_agent_runs(machine: &Machine, api: &Api, story: impl Future<Output = ()>) {
     let scope = Scope::root("test");
-    let agent = Box::pin(run_agent(AgentConfig::new(machine.config()), Env::real(), scope.clone(), api.client()));
+    let agent = Box::pin(run_agent(machine.config(), Env::real(), scope.clone(), api.client()));
     let story = async {
         let result = std::panic::AssertUnwindSafe(story).catch_unwind().await;
         scope.cancel();
@@ -246,7 +246,7 @@ fn pods_go_on_when_a_part_of_the_agent_fails() {
         let is_cursed = Arc::new(AtomicBool::new(false));
         let cursed = is_cursed.clone();
         let client = api.client_with_curse(move |_, path| path.contains("/leases/") && cursed.load(SeqCst));
-        let agent = run_agent(AgentConfig::new(machine.config()), Env::real(), Scope::root("test"), client);
+        let agent = run_agent(machine.config(), Env::real(), Scope::root("test"), client);
         let story = async {
             api.put("pods", pod("web", web()));
             let web = api.until("web", "ready", ready).await;
@@ -279,7 +279,7 @@ fn pods_go_on_when_a_part_of_the_agent_fails() {
 /// On a containerd without an agent, which would end pods that the API does not have.
 async fn keep_the_contract(machine: &Machine) {
     let (config, clock, scope) = (machine.config(), Clock::real(), Scope::root("contract"));
-    let containerd = Containerd::configure(&config, &[], &clock).await.unwrap();
+    let containerd = Containerd::configure(&config, &clock).await.unwrap();
     containerd.launch(&scope).await.unwrap();
     let runtime = CriRuntime::connect(&quorate_node::containerd::socket(&config), clock, &scope).unwrap();
     containerd.load_images(&config, &runtime).await.unwrap();

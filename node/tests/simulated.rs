@@ -37,35 +37,27 @@ use std::time::Duration;
 
 use api::Api;
 use quorate_env::{Env, Scope};
-use quorate_node::config::{ClusterNetwork, ServerConfig};
+use quorate_node::config::ServerConfig;
+use quorate_node::join::ClusterNetwork;
 use quorate_node::runtime::{Runtime, SimulatedRuntime};
-use quorate_node::{AgentConfig, Config, RuntimeChoice, run_agent};
+use quorate_node::{Config, run_agent};
 use serde_json::{Value, json};
 
 fn config(root: &std::path::Path) -> Config {
-    Config {
-        name: "n1".into(),
-        addresses: vec!["192.0.2.1".parse().unwrap()],
-        zone: Some("z1".into()),
-        labels: [("pool".to_owned(), "a".to_owned())].into(),
-        root_dir: root.to_owned(),
-        runtime: RuntimeChoice::Simulated,
-        image_archives: Vec::new(),
-        network: ClusterNetwork {
-            pod_cidr: Some("10.244.1.0/24".parse().unwrap()),
-            service_cidr: "10.96.0.0/16".parse().unwrap(),
-            dns: "10.96.0.10".parse().unwrap(),
-            domain: "cluster.local".into(),
-        },
-        server: ServerConfig { listen: None, or_any_port: false, tls: None },
-        cgroup_root: "/quorate-test".into(),
-        binary: "/bin/true".into(),
-        max_pods: 110,
-        run_proxy: false,
-        run_dns: false,
-        shutdown_grace: quorate_node::config::SHUTDOWN_GRACE,
-        eviction_hard: "memory.available<10Mi".parse().unwrap(),
-    }
+    let cluster = ClusterNetwork {
+        pod_cidr: Some("10.244.1.0/24".parse().unwrap()),
+        service_cidr: "10.96.0.0/16".parse().unwrap(),
+        dns: "10.96.0.10".parse().unwrap(),
+        domain: "cluster.local".into(),
+    };
+
+    let mut config = Config::new("n1".into(), root.to_owned());
+    config.addresses = vec!["192.0.2.1".parse().unwrap()];
+    config.registration.zone = Some("z1".into());
+    config.registration.labels = [("pool".to_owned(), "a".to_owned())].into();
+    config.network.cluster = cluster;
+    config.eviction.hard = "memory.available<10Mi".parse().unwrap();
+    config
 }
 
 fn pod(name: &str, spec: Value) -> Value {
@@ -89,7 +81,7 @@ async fn the_simulated_runtime_keeps_the_contract() {
 async fn pods_live_and_end() {
     let root = tempfile::tempdir().unwrap();
     let (api, env, scope) = (Api::new(), Env::real(), Scope::root("test"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), env, scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), env, scope.clone(), api.client());
     let story = async {
         // Nobody is at its address, and it counts as well.
         let probe = json!({"httpGet": {"path": "/", "port": 80}});
@@ -152,7 +144,7 @@ async fn pods_live_and_end() {
 async fn what_is_to_end_ends_by_itself() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), api.client());
     let container = |name: &str, words: Value| json!({"name": name, "image": "busybox:1", "command": words});
     let state = |pod: &Value, list: &str, index: usize| pod["status"][list][index]["state"].clone();
     let story = async {
@@ -207,12 +199,12 @@ async fn its_server_says_that_it_is_simulated() {
         listen: Some(taken.local_addr().unwrap()),
         or_any_port,
         tls: Some(certificates.tls.clone()),
+        ..ServerConfig::default()
     };
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
     let strict = Config { server: listening(false), ..config(root.path()) };
-    let refused =
-        run_agent(AgentConfig::new(strict), Env::real(), scope.child("strict"), api.client()).await.unwrap_err();
+    let refused = run_agent(strict, Env::real(), scope.child("strict"), api.client()).await.unwrap_err();
     let told = format!(
         "cannot listen on {}; is another node running here? (--node-port chooses another)",
         taken.local_addr().unwrap()
@@ -220,7 +212,7 @@ async fn its_server_says_that_it_is_simulated() {
     assert_eq!(std::error::Error::source(&refused).unwrap().to_string(), told);
 
     let config = Config { server: listening(true), ..config(root.path()) };
-    let agent = run_agent(AgentConfig::new(config), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(config, Env::real(), scope.clone(), api.client());
     let story = async {
         api.put("pods", pod("web", json!({"containers": [{"name": "c", "image": "nginx:1"}]})));
         api.until("web", "Running", |pod| phase(pod) == "Running").await;
@@ -271,8 +263,8 @@ async fn a_node_that_comes_back_keeps_the_labels_of_others_and_loses_its_own_old
     for (pool, others) in [(Some("a"), json!(null)), (None, json!("x"))] {
         let scope = Scope::root("test");
         let mut config = config(root.path());
-        config.labels = pool.map(|pool| ("pool".to_owned(), pool.to_owned())).into_iter().collect();
-        let agent = run_agent(AgentConfig::new(config), Env::real(), scope.clone(), api.client());
+        config.registration.labels = pool.map(|pool| ("pool".to_owned(), pool.to_owned())).into_iter().collect();
+        let agent = run_agent(config, Env::real(), scope.clone(), api.client());
         let story = async {
             api.put("pods", pod("web", json!({"containers": [{"name": "c", "image": "nginx:1"}]})));
             api.until("web", "Running", |pod| phase(pod) == "Running").await;
@@ -295,7 +287,7 @@ async fn statuses_that_another_client_changes_are_repaired() {
     let (api, scope) = (Api::new(), Scope::root("test"));
     // The API drops the fraction of a second from every time that the node reports.
     let env = Env::simulated("2026-01-01T00:00:00.5Z".parse().unwrap(), 1);
-    let agent = run_agent(AgentConfig::new(config(root.path())), env, scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), env, scope.clone(), api.client());
     let story = async {
         api.put("pods", pod("web", json!({"containers": [{"name": "c", "image": "nginx:1"}]})));
         let ready = "/status/conditions/2/status";
@@ -334,7 +326,7 @@ async fn statuses_that_another_client_changes_are_repaired() {
 async fn a_status_that_met_a_conflict_is_written_again() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), api.client());
     let story = async {
         // As many as it may write before it runs.
         for _ in 0..3 {
@@ -355,7 +347,7 @@ async fn a_post_start_hook_may_take_longer_than_the_grace_period() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
-    let agent = run_agent(AgentConfig::new(config(root.path())), env.clone(), scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), env.clone(), scope.clone(), api.client());
     let story = async {
         let hook = json!({"postStart": {"sleep": {"seconds": 2}}});
         // The main container waits for a sidecar's hook.
@@ -378,7 +370,7 @@ async fn a_post_start_hook_may_take_longer_than_the_grace_period() {
 async fn probes_and_hooks_of_a_simulated_pod_reach_no_host() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), api.client());
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let story = async {
@@ -400,7 +392,7 @@ async fn probes_and_hooks_of_a_simulated_pod_reach_no_host() {
 async fn a_deletion_that_met_a_conflict_is_tried_again() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), api.client());
     let story = async {
         api.put("pods", pod("web", json!({"containers": [{"name": "c", "image": "nginx:1"}]})));
         api.until("web", "Running", |pod| phase(pod) == "Running").await;
@@ -419,7 +411,7 @@ async fn a_part_that_panics_ends_the_agent_and_is_named() {
     let root = tempfile::tempdir().unwrap();
     let scope = Scope::root("test");
     let client = Api::new().client_with_curse(|_, path| path.contains("/leases/"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), client);
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), client);
     let ended = Env::real().clock.timeout(Duration::from_secs(60), Box::pin(agent)).await.unwrap();
     let told = ended.unwrap_err().to_string();
     assert_eq!(told, "a part of the node has failed: node/n1/node/node-lease has panicked: as this test wants");
@@ -433,7 +425,7 @@ async fn a_panic_over_one_pod_leaves_the_others_alone_and_its_worker_begins_agai
     let curses = std::sync::atomic::AtomicU32::new(2);
     let take = move || curses.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
     let client = api.client_with_curse(move |_, path| path.ends_with("/pods/cursed/status") && take());
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), client);
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), client);
     let story = async {
         let containers = json!({"containers": [{"name": "c", "image": "nginx:1"}]});
         api.put("pods", pod("cursed", containers.clone()));

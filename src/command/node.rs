@@ -97,11 +97,11 @@ async fn start(
     if flags.agent.node_address.is_none() {
         config.network.detect_address = Some(default_paths::routed_address);
     }
-    config.network.reverse_tunnel = Some(tunnel);
-    config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
+    config.server.reverse_tunnel = Some(tunnel);
+    config.runtime.on_started = Some(|| shutdown::notify_service_manager("READY=1"));
     let keeps_pods = node_agent::keeps_pods(&flags.agent);
     upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);
-    let has_new_range = membership.replace_refused_range(config.range_refused.clone(), env);
+    let has_new_range = membership.replace_refused_range(config.registration.range_refused.clone(), env);
     way.spawn_until_cancelled("pod-range", has_new_range.map(|()| shutdown::restart()));
     Ok(node_agent::start(config, client, env, agent))
 }

@@ -1,20 +1,20 @@
 //! `quorate node --simulated-nodes N`: many simulated nodes in this process, on the rights of one kubeconfig.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use quorate_env::{Env, Scope};
-use quorate_node::AgentConfig;
-use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
+use quorate_node::config::{Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
 use quorate_node::fleet::{self, Access};
+use quorate_node::join::ClusterNetwork;
 use quorate_reflector::client::{Client, Request, items};
 
 use crate::command;
 use crate::flags::commands::{Node, NodeFlags, RuntimeKind, SimulatedAccess};
 use crate::flags::{self, default_paths};
 use crate::process::{logging, memory, shutdown};
-use crate::run::node_agent;
+use crate::run::node_config::Site;
 
 /// For a member that starts at the same time.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ async fn member_addresses(cluster: &kube::Config) -> anyhow::Result<Vec<String>>
     Ok(members.unwrap_or_default().into_iter().map(|own| own.api_address).filter(|own| !own.is_empty()).collect())
 }
 
-fn stand_ins(flags: &Node, file: &Path) -> anyhow::Result<Vec<AgentConfig>> {
+fn stand_ins(flags: &Node, file: &Path) -> anyhow::Result<Vec<Config>> {
     let is_sized = flags.agent.fleet.sizes_the_node();
     ensure!(
         !is_sized,
@@ -120,40 +120,24 @@ fn check_unused(flags: &Node) -> anyhow::Result<()> {
 }
 
 /// NAME-0 to NAME-(count - 1), which take the zones in turn.
-fn configs(flags: &Node, count: u32) -> anyhow::Result<Vec<AgentConfig>> {
+fn configs(flags: &Node, count: u32) -> anyhow::Result<Vec<Config>> {
     let prefix = default_paths::name(flags.name.as_deref())?;
     flags::name("--name, with a node's number,", &format!("{prefix}-{}", count - 1))?;
     let zones: Vec<&str> = flags.zone.split(',').collect();
     zones.iter().try_for_each(|zone| flags::zone(zone))?;
-    let labels = flags::labels(&flags.agent.labels)?;
-    // Simulated pods have no resolver and no proxy, so nothing reads these.
-    let network = ClusterNetwork {
-        pod_cidr: None,
-        service_cidr: ipnet::IpNet::default(),
-        dns: std::net::Ipv4Addr::UNSPECIFIED.into(),
-        domain: "cluster.local".to_owned(),
-    };
-    let config = |(number, zone): (u32, &&str)| Config {
+
+    let site = |(number, zone)| Site {
         name: format!("{prefix}-{number}"),
+        zone,
+        without: &[],
         addresses: Vec::new(),
-        zone: Some((*zone).to_owned()).filter(|zone| !zone.is_empty()),
-        labels: labels.clone(),
         // Simulated pods have no files, and none can be created below this.
         root_dir: "/dev/null".into(),
+        binary: PathBuf::new(),
         runtime: RuntimeChoice::Simulated,
-        image_archives: Vec::new(),
-        network: network.clone(),
-        server: ServerConfig { listen: None, or_any_port: false, tls: None },
-        cgroup_root: String::new(),
-        binary: std::path::PathBuf::new(),
-        max_pods: node_agent::MAX_PODS,
-        run_proxy: false,
-        run_dns: false,
-        shutdown_grace: SHUTDOWN_GRACE,
-        eviction_hard: flags.agent.eviction_hard.clone(),
+        cluster: ClusterNetwork::default(),
+        server: ServerConfig::default(),
+        certificate_expiry: None,
     };
-    (0..count)
-        .zip(zones.iter().cycle())
-        .map(|node| node_agent::with_settings(config(node), &flags.agent, &[]))
-        .collect()
+    (0..count).zip(zones.into_iter().cycle()).map(site).map(|site| site.config(&flags.agent)).collect()
 }

@@ -204,7 +204,7 @@ async fn live(
     let mut config = node_agent::config(&flags.node, &node, &membership)?;
     let identity = Identity::node(&place.name);
     let client = kube::Client::new(control_plane.server.in_process(identity, None), "default");
-    config.owns_name = true;
+    config.registration.owns_name = true;
     if follows_address {
         config.network.detect_address = Some(default_paths::routed_address);
     }
@@ -218,7 +218,7 @@ async fn live(
             scope,
         );
     }
-    let has_new_range = membership.replace_refused_range(config.range_refused.clone(), env);
+    let has_new_range = membership.replace_refused_range(config.registration.range_refused.clone(), env);
     scope.spawn_until_cancelled("pod-range", has_new_range.map(|()| shutdown::restart()));
     Err(node_agent::start(config, client, env, scope).await)
 }

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Taint;
 use quorate_api::validate;
-use quorate_node::AgentConfig;
-use quorate_node::config::pods_that_fit;
+use quorate_node::config::{MAX_PODS, ResourceConfig, pods_that_fit};
 use quorate_node::images::CredentialProvider;
 use quorate_node::machine::{Reserved, SimulatedDevices};
 
@@ -31,7 +31,7 @@ pub(crate) struct FleetFlags {
     register_with_taints: Vec<Taint>,
     /// The machine's identifier at its cloud provider, for the Node's spec.providerID.
     #[arg(long, value_name = "ID", help_heading = "Node", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    provider_id: Option<String>,
+    pub provider_id: Option<String>,
     /// Extended resources that a simulated node has, such as example.com/gpu=8,example.com/nic=2.
     #[arg(long, value_name = "RESOURCE=COUNT", help_heading = "Node")]
     simulated_devices: Option<SimulatedDevices>,
@@ -43,10 +43,10 @@ pub(crate) struct FleetFlags {
     image_credential_provider_bin_dir: Option<PathBuf>,
     /// With --without pod-network, where the node's own containerd finds CNI plugins [default: /opt/cni/bin].
     #[arg(long, value_name = "DIR", help_heading = "Networking")]
-    cni_bin_dir: Option<PathBuf>,
+    pub cni_bin_dir: Option<PathBuf>,
     /// With --without pod-network, where it finds their configuration [default: /etc/cni/net.d].
     #[arg(long, value_name = "DIR", help_heading = "Networking")]
-    cni_conf_dir: Option<PathBuf>,
+    pub cni_conf_dir: Option<PathBuf>,
 }
 
 fn taint(text: &str) -> Result<Taint, String> {
@@ -112,34 +112,30 @@ impl FleetFlags {
         self.credential_providers().map(drop)
     }
 
-    /// To be called once `config` says which parts are left out.
-    pub(crate) fn apply(&self, config: &mut AgentConfig) -> anyhow::Result<()> {
-        if let Some(max_pods) = self.max_pods {
-            // Further pods would be scheduled to the node, and never get an address.
-            if let Some(range) = config.node.network.pod_cidr.filter(|_| !config.fleet.without_pod_network) {
-                let fitting = pods_that_fit(range);
-                ensure!(
-                    max_pods <= fitting,
-                    "--max-pods {max_pods}: the node's range {range} has addresses for {fitting} pods; give at most \
-                     that, or create the cluster with a smaller --node-cidr-mask-size"
-                );
-            }
-            config.node.max_pods = max_pods;
+    /// `pod_range` is the node's, if its pods get their addresses from it.
+    pub(crate) fn resources(&self, cgroup_root: String, pod_range: Option<IpNet>) -> anyhow::Result<ResourceConfig> {
+        // Further pods would be scheduled to the node, and never get an address.
+        if let Some((max_pods, range)) = self.max_pods.zip(pod_range) {
+            let fitting = pods_that_fit(range);
+            ensure!(
+                max_pods <= fitting,
+                "--max-pods {max_pods}: the node's range {range} has addresses for {fitting} pods; give at most \
+                 that, or create the cluster with a smaller --node-cidr-mask-size"
+            );
         }
-        let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
-        let fleet = &mut config.fleet;
-        (fleet.cni_bin_dir, fleet.cni_conf_dir) = (absolute(&self.cni_bin_dir)?, absolute(&self.cni_conf_dir)?);
-        fleet.system_reserved = self.system_reserved.unwrap_or_default();
-        fleet.kube_reserved = self.kube_reserved.unwrap_or_default();
-        fleet.simulated_devices = self.simulated_devices.clone().unwrap_or_default();
-        fleet.taints = self.taints()?;
-        fleet.provider_id.clone_from(&self.provider_id);
-        fleet.credential_providers = self.credential_providers()?;
-        Ok(())
+        let default_max_pods = pod_range.map_or(MAX_PODS, |range| pods_that_fit(range).min(MAX_PODS));
+
+        Ok(ResourceConfig {
+            cgroup_root,
+            max_pods: self.max_pods.unwrap_or(default_max_pods),
+            reserved: self.system_reserved.unwrap_or_default().plus(self.kube_reserved.unwrap_or_default()),
+            simulated_devices: self.simulated_devices.clone().unwrap_or_default(),
+            simulated_allocatable: None,
+        })
     }
 
     /// The API refuses a Node with two taints of one key and effect.
-    fn taints(&self) -> anyhow::Result<Vec<Taint>> {
+    pub(crate) fn taints(&self) -> anyhow::Result<Vec<Taint>> {
         let mut seen = std::collections::BTreeSet::new();
         for Taint { key, effect, .. } in &self.register_with_taints {
             ensure!(seen.insert((key, effect)), "--register-with-taints: {key}:{effect} is given twice; remove one");
@@ -147,7 +143,7 @@ impl FleetFlags {
         Ok(self.register_with_taints.clone())
     }
 
-    fn credential_providers(&self) -> anyhow::Result<Vec<CredentialProvider>> {
+    pub(crate) fn credential_providers(&self) -> anyhow::Result<Vec<CredentialProvider>> {
         let (Some(config), Some(bin_dir)) =
             (&self.image_credential_provider_config, &self.image_credential_provider_bin_dir)
         else {

@@ -4,7 +4,6 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use quorate_node::AgentConfig;
 
 const MIN_MTU_OVER_IPV6: u32 = 1350;
 
@@ -15,16 +14,16 @@ pub(crate) struct NetworkFlags {
     // IPv6 needs 1280 bytes inside of VXLAN.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1330..=65_535))]
     #[arg(help_heading = "Networking")]
-    pod_mtu: Option<u32>,
+    pub pod_mtu: Option<u32>,
     /// The node's IPv6 address beside its IPv4 one, for host network pods and load balancers of a dual-stack cluster.
     #[arg(long, value_name = "ADDR", help_heading = "Networking")]
-    node_ipv6: Option<Ipv6Addr>,
+    pub node_ipv6: Option<Ipv6Addr>,
     /// The node's public address, at most one of each IP family, which its Node lists as ExternalIP.
     #[arg(long, value_name = "ADDR", value_delimiter = ',', help_heading = "Networking")]
-    node_external_ip: Vec<IpAddr>,
+    pub node_external_ip: Vec<IpAddr>,
     /// Serve TCP node ports on 127.0.0.1 too, as a registry inside the cluster may need.
     #[arg(long, help_heading = "Networking")]
-    localhost_node_ports: bool,
+    pub localhost_node_ports: bool,
 }
 
 impl NetworkFlags {
@@ -92,12 +91,5 @@ impl NetworkFlags {
             "--pod-mtu: the node runs without its pod network; set the MTU in the configuration of your CNI plugin"
         );
         Ok(())
-    }
-
-    pub(crate) fn apply(&self, config: &mut AgentConfig) {
-        config.node.addresses.extend(self.node_ipv6.map(IpAddr::V6));
-        config.network.pod_mtu = self.pod_mtu;
-        config.network.external_addresses.clone_from(&self.node_external_ip);
-        config.network.localhost_node_ports = self.localhost_node_ports;
     }
 }

@@ -2,7 +2,6 @@
 
 use anyhow::ensure;
 use clap::Args;
-use quorate_node::AgentConfig;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PathFlags {
@@ -27,9 +26,7 @@ impl PathFlags {
         Ok(())
     }
 
-    #[expect(clippy::unnecessary_wraps, reason = "all groups of flags have the same methods")]
-    pub(crate) fn apply(&self, config: &mut AgentConfig) -> anyhow::Result<()> {
-        config.paths.kubelet_paths = self.kubelet_paths.unwrap_or(true);
-        Ok(())
+    pub(crate) fn serves_kubelet_paths(&self) -> bool {
+        self.kubelet_paths.unwrap_or(true)
     }
 }

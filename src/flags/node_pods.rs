@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use quorate_node::AgentConfig;
 
 use crate::flags::{duration, first_given};
 
@@ -28,11 +27,11 @@ pub(crate) struct LifecycleFlags {
     keep_pods: Option<bool>,
     /// Run the pods in this directory's YAML and JSON files as static pods, with or without the API.
     #[arg(long, help_heading = "Node", value_name = "DIR")]
-    pod_manifest_path: Option<PathBuf>,
+    pub pod_manifest_path: Option<PathBuf>,
     /// Sysctls that pods may set beside the safe ones, such as net.core.somaxconn or kernel.msg*.
     #[arg(long, help_heading = "Node", value_name = "NAME", value_delimiter = ',')]
     #[arg(value_parser = quorate_node::pod::admission::sysctl_pattern)]
-    allowed_unsafe_sysctls: Vec<String>,
+    pub allowed_unsafe_sysctls: Vec<String>,
 }
 
 impl LifecycleFlags {
@@ -62,13 +61,5 @@ impl LifecycleFlags {
             ensure!(path.is_dir(), "--pod-manifest-path {}: there is no such directory; create it", path.display());
         }
         Ok(())
-    }
-
-    pub(crate) fn apply(&self, config: &mut AgentConfig) {
-        config.pods.keep_pods = self.keeps_pods();
-        // systemd sets this for its services.
-        config.pods.follows_logind = std::env::var_os("INVOCATION_ID").is_some();
-        config.pods.manifest_path.clone_from(&self.pod_manifest_path);
-        config.pods.allowed_unsafe_sysctls.clone_from(&self.allowed_unsafe_sysctls);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use quorate_node::containerd::RuntimeHandler;
+use quorate_node::config::RuntimeHandler;
 use quorate_node::images::VerificationPolicy;
 use quorate_node::thresholds::{EvictionOptions, Signal, Thresholds};
 
@@ -73,9 +73,10 @@ fn minimum_reclaim(text: &str) -> Result<Thresholds, String> {
 }
 
 impl PodFlags {
-    pub(crate) fn eviction(&self) -> anyhow::Result<EvictionOptions> {
+    pub(crate) fn eviction(&self, hard: &Thresholds) -> anyhow::Result<EvictionOptions> {
         let defaults = EvictionOptions::default();
         let options = EvictionOptions {
+            hard: hard.clone(),
             soft: self.eviction_soft.clone().unwrap_or(defaults.soft),
             soft_grace: self.eviction_soft_grace_period.iter().copied().collect(),
             max_pod_grace: Duration::from_secs(self.eviction_max_pod_grace_period.unwrap_or(0).into()),

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
-use quorate_node::AgentConfig;
-use quorate_node::config::{Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig, pods_that_fit};
+use quorate_node::config::{Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
 use quorate_node::join::{self, JoinError, Joining, Membership};
 use quorate_node::thresholds::Thresholds;
 use quorate_node_network::SERVER_PORT;
@@ -17,14 +16,14 @@ use crate::flags::commands::{NodeFlags, Part, RuntimeKind, is_without};
 use crate::flags::{self, default_paths};
 use crate::process::runtime::block_on;
 use crate::run::client_metrics::ClientMetrics;
+use crate::run::node_config::Site;
 
-pub(crate) const MAX_PODS: u32 = 110;
 /// A node that is gone is shown as NotReady well within this time after the start of the controllers.
 const NAME_LIMIT: Duration = Duration::from_secs(120);
 const NAME_POLL: Duration = Duration::from_secs(1);
 const MIN_KEY_LIFETIME: Duration = Duration::from_secs(10);
 
-/// What the node is, beside its flags.
+/// Where the command puts the node.
 #[derive(Debug)]
 pub(crate) struct Place<'a> {
     pub name: &'a str,
@@ -90,7 +89,7 @@ pub(crate) fn check_family(flags: &NodeFlags, pods: ipnet::IpNet) -> anyhow::Res
 /// What can be told of the flags before anything is touched.
 pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     flags::labels(&flags.labels)?;
-    flags.pods.eviction()?;
+    flags.pods.eviction(&flags.eviction_hard)?;
     flags.pods.image_verification()?;
     if let Some(address) = flags.node_address {
         flags::told_address("--node-address", address)?;
@@ -245,64 +244,38 @@ pub(crate) fn check_programs(with_containerd: bool, path: &OsStr) -> anyhow::Res
     }
 }
 
-pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membership) -> anyhow::Result<AgentConfig> {
+/// The configuration of a node that has joined its cluster.
+pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membership) -> anyhow::Result<Config> {
     let runtime = match (runtime_kind(flags), &flags.containerd_address) {
         (RuntimeKind::Simulated | RuntimeKind::None, _) => RuntimeChoice::Simulated,
         (RuntimeKind::Containerd, Some(address)) => RuntimeChoice::External { address: address.clone() },
         (RuntimeKind::Containerd, None) => RuntimeChoice::Private,
     };
     let simulated = runtime == RuntimeChoice::Simulated;
-    if let Some(pods) = membership.network().pod_cidr.filter(|_| !simulated) {
+    let cluster = membership.network();
+    if let Some(pods) = cluster.pod_cidr.filter(|_| !simulated) {
         check_family(flags, pods)?;
     }
+
     let node_address = address(flags);
-    let node = Config {
+    let site = Site {
         name: place.name.to_owned(),
-        addresses: vec![node_address],
-        zone: Some(place.zone.to_owned()).filter(|zone| !zone.is_empty()),
-        labels: flags::labels(&flags.labels)?,
+        zone: place.zone,
+        without: place.without,
+        addresses: [node_address].into_iter().chain(flags.network.node_ipv6.map(IpAddr::V6)).collect(),
         root_dir: place.data_dir.join("node"),
+        binary: own_binary()?,
         runtime,
-        image_archives: flags.image_archives.clone(),
-        network: membership.network(),
+        cluster,
         server: ServerConfig {
             listen: Some(SocketAddr::new(node_address, flags.node_port.unwrap_or(SERVER_PORT))),
             or_any_port: simulated && flags.node_port.is_none(),
             tls: Some(membership.server_tls()),
+            ..ServerConfig::default()
         },
-        cgroup_root: flags.cgroup_root.clone().unwrap_or_else(|| format!("quorate-{}", place.name)),
-        binary: own_binary()?,
-        max_pods: membership.network().pod_cidr.map_or(MAX_PODS, |range| pods_that_fit(range).min(MAX_PODS)),
-        run_proxy: !simulated,
-        run_dns: !simulated && !is_without(place.without, Part::Dns),
-        shutdown_grace: flags.shutdown_grace_period,
-        eviction_hard: flags.eviction_hard.clone(),
+        certificate_expiry: Some(membership.certificate_expiry()),
     };
-    let mut config = with_settings(node, flags, place.without)?;
-    config.certificate_expiry = Some(membership.certificate_expiry());
-    Ok(config)
-}
-
-pub(crate) fn with_settings(node: Config, flags: &NodeFlags, without: &[Part]) -> anyhow::Result<AgentConfig> {
-    let mut config = AgentConfig::new(node);
-    // Simulated pods always get their addresses from the node's range.
-    if config.node.runtime != RuntimeChoice::Simulated && is_without(without, Part::PodNetwork) {
-        (config.fleet.without_pod_network, config.node.max_pods) = (true, MAX_PODS);
-    }
-    config.fleet.without_proxy = is_without(without, Part::Proxy);
-    config.fleet.without_policy = is_without(without, Part::NetworkPolicy);
-    config.eviction = flags.pods.eviction()?;
-    config.image_verification = flags.pods.image_verification()?;
-    config.dns_standby = true;
-    config.encrypt_pod_traffic = flags.encrypt_pod_traffic;
-    config.wireguard_key_lifetime = flags.wireguard_key_lifetime.unwrap_or(config.wireguard_key_lifetime);
-    config.drain_delay = flags.pods.drain_delay();
-    config.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
-    flags.lifecycle.apply(&mut config);
-    flags.paths.apply(&mut config)?;
-    flags.fleet.apply(&mut config)?;
-    flags.network.apply(&mut config);
-    Ok(config)
+    site.config(flags)
 }
 
 fn own_binary() -> anyhow::Result<PathBuf> {
@@ -312,13 +285,13 @@ fn own_binary() -> anyhow::Result<PathBuf> {
 /// Runs the agent in `scope`. What is returned resolves when the agent, or what else runs in `scope`, has failed: the
 /// whole process then ends, since it would look alive.
 pub(crate) fn start(
-    config: AgentConfig,
+    config: Config,
     client: kube::Client,
     env: &Env,
     scope: &Scope,
 ) -> impl Future<Output = anyhow::Error> + use<> {
-    crate::process::stderr::register_metrics(&config.metrics);
-    let client = match ClientMetrics::register(&config.metrics, env.clock.clone()) {
+    crate::process::stderr::register_metrics(&config.server.metrics);
+    let client = match ClientMetrics::register(&config.server.metrics, env.clock.clone()) {
         Ok(metrics) => metrics.around("kubelet", client),
         Err(error) => {
             tracing::warn!(%error, "the node's requests are not counted");
@@ -378,7 +351,9 @@ mod tests {
 
     #[test]
     fn eviction_flags_must_agree_with_each_other() {
-        let eviction = |more: &[&str]| parsed(more).unwrap().pods.eviction().map_err(|error| error.to_string());
+        let eviction = |more: &[&str]| {
+            parsed(more).unwrap().pods.eviction(&Thresholds::default()).map_err(|error| error.to_string())
+        };
         assert_eq!(eviction(&[]), Ok(quorate_node::thresholds::EvictionOptions::default()));
         let (soft, grace) =
             ("--eviction-soft=memory.available<1Gi", "--eviction-soft-grace-period=memory.available=1m");

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use quorate_apiserver::Identity;
 use quorate_apiserver::registry::settings::Settings;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
-use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
+use quorate_node::config::Config;
+use quorate_node::join::ClusterNetwork;
 use quorate_node::runtime::{ContainerState, PodObservation, SimulatedRuntime};
-use quorate_node::thresholds::Thresholds;
 
 use crate::balancer::Balancer;
 use crate::history::Container;
@@ -25,7 +25,6 @@ use crate::world::Context;
 /// The runtime is also read before each request of the agent, so nothing that the API learns is missed.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
 const EXIT_KILLED: i32 = 137;
-const MAX_PODS: u32 = 110;
 
 pub(crate) struct Node {
     pub(crate) host: String,
@@ -53,30 +52,17 @@ impl Node {
     ) -> anyhow::Result<Arc<Self>> {
         let (host, zone) = (format!("{cluster}-node-{number}"), usize::from(number) % members.len());
         let (settings, pod_cidr) = (Settings::default(), format!("10.244.{number}.0/24").parse()?);
-        let config = Config {
-            name: host.clone(),
-            addresses: vec![Ipv4Addr::new(192, 0, 2, number + 1).into()],
-            zone: Some(format!("zone-{zone}")),
-            labels: BTreeMap::new(),
-            // A simulated machine has no files, and none can be created below this.
-            root_dir: "/dev/null".into(),
-            runtime: RuntimeChoice::Simulated,
-            image_archives: Vec::new(),
-            network: ClusterNetwork {
-                pod_cidr: Some(pod_cidr),
-                service_cidr: settings.service_cidr,
-                dns: settings.cluster_dns,
-                domain: settings.cluster_domain,
-            },
-            server: ServerConfig { listen: None, or_any_port: false, tls: None },
-            cgroup_root: String::new(),
-            binary: std::path::PathBuf::new(),
-            max_pods: MAX_PODS,
-            run_proxy: false,
-            run_dns: false,
-            shutdown_grace: Duration::ZERO,
-            eviction_hard: Thresholds::default(),
+        // A simulated machine has no files, and none can be created below this.
+        let mut config = Config::new(host.clone(), "/dev/null".into());
+        config.addresses = vec![Ipv4Addr::new(192, 0, 2, number + 1).into()];
+        config.registration.zone = Some(format!("zone-{zone}"));
+        config.network.cluster = ClusterNetwork {
+            pod_cidr: Some(pod_cidr),
+            service_cidr: settings.service_cidr,
+            dns: settings.cluster_dns,
+            domain: settings.cluster_domain,
         };
+
         let env = Env { clock: Clock::simulated(context.clock.wall()), random };
         let node = Arc::new(Self {
             balancer: Balancer::start(&host, members, zone, context),
@@ -111,8 +97,8 @@ impl Node {
         });
         let (context, client) = (self.context.clone(), self.host.clone());
         let client = Tap { context, cluster: self.cluster, client, exited: scope.token(), lag: None }.client(transport);
-        let mut config = quorate_node::AgentConfig::new(self.config.clone());
-        config.simulated_machine = Some(self.runtime.clone());
+        let mut config = self.config.clone();
+        config.runtime.simulated_machine = Some(self.runtime.clone());
         let agent = quorate_node::run_agent(config, self.env.clone(), scope.clone(), client);
         let (recorder, host) = (self.context.recorder.clone(), self.host.clone());
         let agent = async move {

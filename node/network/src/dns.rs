@@ -94,8 +94,7 @@ async fn serve(
     env: &Env,
     scope: &Scope,
 ) -> Result<SocketAddr, DnsError> {
-    let zone =
-        Zone::served_at(&config.domain, config.address).ok_or_else(|| DnsError::Domain(config.domain.clone()))?;
+    let zone = Zone::new(&config.domain, config.address).ok_or_else(|| DnsError::Domain(config.domain.clone()))?;
     let address = SocketAddr::from((config.address, PORT));
     let failed = |source| DnsError::Listen { address, source };
     let udp = UdpSocket::from_std(sockets.udp).map_err(failed)?;

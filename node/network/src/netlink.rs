@@ -271,14 +271,6 @@ fn local_address(message: &AddressMessage) -> Option<IpAddr> {
 }
 
 /// Index and MTU of the interface that carries `address`.
-pub async fn interface_of(
-    handle: &rtnetlink::Handle,
-    address: Ipv4Addr,
-) -> Result<Option<(u32, Option<u32>)>, NetlinkError> {
-    interface_with(handle, address.into()).await
-}
-
-/// The same for either family.
 pub(crate) async fn interface_with(
     handle: &rtnetlink::Handle,
     address: IpAddr,

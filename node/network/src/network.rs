@@ -29,7 +29,7 @@ use self::foreign::ForeignPods;
 use self::host_check::HostCheck;
 use self::ipam::{Ipam, IpamError};
 use self::pods::PodNetwork;
-pub use self::settings::{CniConfig, Settings, Without};
+pub use self::settings::{CniConfig, Removal, Settings, Without};
 use crate::catalog::SharedCatalog;
 use crate::dns::standby::{self, Standby};
 use crate::dns::{self, DnsError};
@@ -38,9 +38,8 @@ use crate::netlink::{NetlinkError, delete_link, index_of, interface_with, set_up
 use crate::policy::ruleset::Attribution;
 use crate::proxy::family::Family;
 use crate::proxy::nft::{self, NftError};
-use crate::proxy::planner::Viewpoint;
 use crate::proxy::progress::Progress;
-use crate::proxy::ruleset::{self, Constants};
+use crate::proxy::ruleset;
 use crate::proxy::source_ranges;
 use crate::{cni, policy};
 
@@ -133,8 +132,9 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     set_up(&netlink, index_of(&netlink, "lo").await?).await?;
 
     let directory = config.state_dir.clone();
-    let has_ipv4 = !config.ipv6_only;
-    let ipam = blocking(move || open_ipam(&directory, config.pod_cidr, has_ipv4)).await?;
+    let has_ipv4 = !config.is_ipv6_only();
+    let ipv4_pods = config.ipv4_pods();
+    let ipam = blocking(move || open_ipam(&directory, ipv4_pods, has_ipv4)).await?;
     let events = Recorder::start(&config.node, client.clone(), env, scope);
     let interfaces = crate::netlink::links_with_prefix(&netlink, link::HOST_PREFIX).await?;
     let ipam = review_damaged(ipam, &config, interfaces.clone(), &events).await?;
@@ -144,12 +144,12 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     let catalog = SharedCatalog::default();
 
     // A socket runs one dump at a time, so each task has its own.
-    let mut setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), &caches, crate::netlink::open(scope)?);
+    let own_netlink = crate::netlink::open(scope)?;
     remove_left_out(&config, &netlink, env).await?;
     let policy = policy.map(|policy| Enforcer::start(policy, client.clone(), events.clone(), env, scope));
-    setup.policy_namespaces = policy.as_ref().map(|policy| policy.namespaces.clone());
-    let updates = feed::updates(&feed::Source::ALL, Some(&caches.services), &client, env, scope);
-    let (dataplane, tunnels) = dataplane::spawn(setup, updates, Some(events.clone()), env, scope);
+    let setup = dataplane_setup(&config, catalog.clone(), ipam.clone(), &caches, policy.as_ref(), own_netlink);
+    let updates = feed::updates(&caches.services, &client, env, scope);
+    let (dataplane, tunnels) = dataplane::spawn(setup, updates, events.clone(), env, scope);
 
     let host = HostCheck {
         config: config.clone(),
@@ -188,7 +188,7 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
             address,
             state_dir: config.state_dir.clone(),
             settings: config.encryption,
-            mtu: config.tunnel_mtu,
+            mtu: config.mtu,
             faults: config.faults.clone(),
             netlink: crate::netlink::open(scope)?,
         };
@@ -200,7 +200,7 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
     scope.spawn_lasting_until_cancelled("unreachable-nodes", report);
     watch_paths(&config, tunnels.paths, client, env, scope);
 
-    let mtu = config.pod_mtu.or(uplink.and_then(|(_, mtu)| mtu));
+    let mtu = config.mtu.or(uplink.and_then(|(_, mtu)| mtu));
     let pods = PodNetwork { ipam, netlink, dataplane: dataplane.clone(), policy, mtu, source, has_ipv4 };
     serve_cni(config.cni, Arc::new(pods), env, scope).await?;
     caches.confirm().await;
@@ -213,29 +213,28 @@ fn dataplane_setup(
     catalog: SharedCatalog,
     ipam: Arc<Mutex<Ipam>>,
     caches: &Caches,
+    policy: Option<&Enforcer>,
     netlink: rtnetlink::Handle,
 ) -> Setup {
-    let own_dns = config.ipv4_dns();
-
     Setup {
-        constants: Constants { services: config.service_cidr, own_dns },
-        viewpoint: Viewpoint { node: config.node.clone(), local_pods: config.pod_cidr, own_dns },
+        node: config.node.clone(),
+        local_pods: config.ipv4_pods(),
+        services: config.ipv4_services(),
+        own_dns: config.own_dns(),
         proxy: !config.without.proxy,
-        addresses: config.addresses.clone(),
+        addresses: config.ipv4_addresses(),
         catalog,
         ipam,
         netlink,
-        published: Vec::new(),
-        ipv6_address: config.ipv6_address,
-        ipv6_dns: config.own_dns().filter(IpAddr::is_ipv6),
+        ipv6_address: config.ipv6_address(),
         underlay: config.underlay(),
         main_address: config.main_address(),
         without_pod_network: config.without.pod_network,
         encrypt_pod_traffic: config.encryption.encrypt_pod_traffic,
-        tunnel_mtu: config.tunnel_mtu,
+        tunnel_mtu: config.mtu,
         faults: config.faults.clone(),
-        probe_cache: Some(caches.probes.clone()),
-        policy_namespaces: None,
+        probe_cache: caches.probes.clone(),
+        policy_namespaces: policy.map(|policy| policy.namespaces.clone()),
     }
 }
 
@@ -246,10 +245,10 @@ pub async fn is_absent() -> bool {
 
 /// Take away what a stopped network left in the kernel on purpose, so that pods outlive the agent: rules, routes to
 /// other nodes, the DNS address. For machines that stop being a node.
-pub fn remove<'a>(config: &'a Settings, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<(), RemoveError>> {
+pub fn remove<'a>(config: &'a Removal, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<(), RemoveError>> {
     Box::pin(async move {
         standby::dismiss(&config.state_dir).await;
-        if !config.has_static_pods {
+        if !config.keeps_cache {
             Caches::discard(&config.state_dir).await;
         }
         let connection = scope.child("removal");
@@ -258,7 +257,7 @@ pub fn remove<'a>(config: &'a Settings, env: &'a Env, scope: &'a Scope) -> BoxFu
         for (range, next_hop, error) in routes::sync(&netlink, routes::Owner::Node, &BTreeMap::new()).await? {
             tracing::warn!(%range, %next_hop, %error, "a route stays");
         }
-        dns_address::remove(&netlink, config.ipv4_dns(), &config.state_dir).await?;
+        dns_address::remove(&netlink, config.ipv4_dns, &config.state_dir).await?;
         paths::remove_own_address(&netlink).await?;
         delete_link(&netlink, vxlan::DEVICE).await?;
         delete_link(&netlink, wireguard::DEVICE).await?;

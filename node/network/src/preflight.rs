@@ -7,8 +7,9 @@ use quorate_env::{Clock, Scope};
 
 use crate::netlink::{self, NetlinkError};
 use crate::network::{ipv6, routes};
+use crate::proxy::family::Family;
 use crate::proxy::nft::{self, NftError};
-use crate::proxy::ruleset::{Neighbours, Reload, Ruleset, TABLE, TABLE_IPV6};
+use crate::proxy::ruleset::{Reload, Ruleset, TABLE, TABLE_IPV6};
 use crate::proxy::shadow::Delta;
 
 /// Has the kernel validate the Service rules, under another table name and without applying them.
@@ -18,7 +19,7 @@ pub async fn check_ipv4_rules(clock: &Clock) -> Result<(), NftError> {
 }
 
 pub async fn check_ipv6_rules(clock: &Clock) -> Result<(), NftError> {
-    let rules = Ruleset::ipv6(None, Neighbours::default()).full_load(&Delta::default(), Reload::Keep);
+    let rules = Ruleset { family: Family::V6, ..Ruleset::default() }.full_load(&Delta::default(), Reload::Keep);
     nft::check(clock, &rules.replace(TABLE_IPV6, "ip6 quorate_doctor")).await
 }
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 use quorate_env::{Env, Scope, blocking};
 use quorate_node_network::events::{Level, Recorder, node_reference};
 
-use crate::agent_config::AgentConfig;
-use crate::config::RuntimeChoice;
+use crate::config::{Config, RuntimeChoice};
 use crate::kubelet_paths::{self, KUBELET_DIR, MachineLock, POD_LOGS_DIR, PathsError};
 use crate::logs::links;
 
@@ -24,17 +23,11 @@ pub(super) struct ServedPaths {
 }
 
 /// A failure never stops the node: its pods do not need these paths.
-pub(super) async fn serve(
-    settings: &AgentConfig,
-    client: kube::Client,
-    env: &Env,
-    scope: &Scope,
-) -> Option<ServedPaths> {
-    let config = &settings.node;
-    if config.runtime == RuntimeChoice::Simulated {
+pub(super) async fn serve(config: &Config, client: kube::Client, env: &Env, scope: &Scope) -> Option<ServedPaths> {
+    if config.is_simulated() {
         return None;
     }
-    let (root, is_wanted) = (config.root_dir.clone(), settings.paths.kubelet_paths);
+    let (root, is_wanted) = (config.root_dir.clone(), config.pods.kubelet_paths);
     let acquired = blocking(move || {
         kubelet_paths::create_directories(&root)?;
         if is_wanted { kubelet_paths::acquire(&root).map(Some) } else { links::release(&root).map(|()| None) }
@@ -58,7 +51,7 @@ pub(super) async fn serve(
         report(format!("add-ons do not find this node's files until this is fixed: {error}"));
         scope.spawn_until_cancelled("kubelet-paths", retry(config.root_dir.clone(), lock.clone(), env.clone()));
     }
-    let has_own_runtime = config.runtime == RuntimeChoice::Private;
+    let has_own_runtime = config.runtime.choice == RuntimeChoice::Private;
     Some(ServedPaths { root: config.root_dir.clone(), has_own_runtime, _lock: lock })
 }
 

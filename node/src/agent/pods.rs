@@ -11,7 +11,7 @@ use super::Scopes;
 use super::cache::{self, Snapshot, Writer};
 use super::retry::Patience;
 use super::takeover::{self, Takeover};
-use crate::agent_config::AgentConfig;
+use crate::config::Config;
 use crate::eviction;
 use crate::footprint::Footprint;
 use crate::objects::Objects;
@@ -26,22 +26,20 @@ use crate::static_pods::{self, mirror};
 pub(super) async fn start_pods(
     runner: PodRunner,
     shared: Arc<Shared>,
-    settings: &AgentConfig,
     listener: Option<server::Listener>,
     scopes: &Scopes,
 ) -> (manager::Pods, manager::Control) {
     let mut patience = Patience::new("the runtime does not list its images", &runner.env);
-    while let Err(error) =
-        eviction::start(runner.clone(), shared.clone(), settings.eviction.clone(), &scopes.pods).await
-    {
+    while let Err(error) = eviction::start(runner.clone(), shared.clone(), &scopes.pods).await {
         patience.wait(error.to_string()).await;
     }
     let (pods, control) = manager::spawn(runner.clone(), shared, None, &scopes.pods);
     let PodRunner { config, env, client, runtime, host, .. } = runner;
     tracing::info!(node = %config.name, "node agent started");
     if let Some(listener) = listener {
+        let sources = server::Sources::new(host, &config);
         let node = server::Node { config, env, scope: scopes.node.clone(), client, runtime, pods: pods.clone() };
-        server::serve(node, server::Sources::new(host, settings), listener);
+        server::serve(node, sources, listener);
     }
     (pods, control)
 }
@@ -57,10 +55,10 @@ pub(super) struct LocalPods {
 
 impl LocalPods {
     /// Also makes `objects` use the cache.
-    pub(super) async fn load(settings: &AgentConfig, objects: &mut Objects, events: &Recorder, env: &Env) -> Self {
-        let root = &settings.node.root_dir;
-        let cached = Snapshot::load(root, &settings.node.name, events).await;
-        let manifest_path = settings.pods.manifest_path.clone();
+    pub(super) async fn load(config: &Config, objects: &mut Objects, events: &Recorder, env: &Env) -> Self {
+        let root = &config.root_dir;
+        let cached = Snapshot::load(root, &config.name, events).await;
+        let manifest_path = config.pods.manifest_path.clone();
 
         // The first start takes over what a kubelet has left in the Node, and so needs the API.
         let is_first_start = matches!(Footprint::load(root).await, Ok(None));

@@ -20,7 +20,6 @@ use super::pods::{LocalPods, start_pods};
 use super::progress::ApiProgress;
 use super::retry::Patience;
 use super::{AgentError, Held, Machine, Scopes, take_network};
-use crate::agent_config::AgentConfig;
 use crate::cgroup::Cgroups;
 use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
@@ -37,13 +36,14 @@ use crate::pod::run::{HostParts, MEASURES_MAX, PodRunner};
 use crate::pod::shared::Shared;
 use crate::pod_spec::fields::Allocatable;
 use crate::registration::Registration;
+use crate::runtime::cri::CniPlaces;
 use crate::runtime::{CriRuntime, Runtime, RuntimeHealth, SimulatedRuntime};
 use crate::server;
 use crate::volumes::Volumes;
 use crate::volumes::persistent::Persistent;
 
 pub(super) async fn start(
-    mut settings: AgentConfig,
+    mut config: Config,
     env: Env,
     scopes: &Scopes,
     claim: &Arc<Claim>,
@@ -51,13 +51,13 @@ pub(super) async fn start(
     held: &mut Held,
 ) -> Result<(), AgentError> {
     let (client, (network_ready_in, network_ready)) = (claim.gate(), watch::channel(false));
-    let listener = server::listen(&settings.node.server, &scopes.node).await?;
-    settings.node.server.listen = listener.as_ref().map(|listener| listener.address);
-    fencing::advertise(&mut settings, &env).await;
-    let config = Arc::new(settings.node.clone());
+    let listener = server::listen(&config.server, &scopes.node).await?;
+    config.server.listen = listener.as_ref().map(|listener| listener.address);
+    fencing::advertise(&mut config, &env).await;
+    let config = Arc::new(config);
     let events = Recorder::start(&config.name, client.clone(), &env, &scopes.node);
     let mut objects = Objects::start(client.clone(), &scopes.node);
-    let (resources, node) = measure(&settings).await?;
+    let (resources, node) = measure(&config).await?;
     let own_node = crate::own_node::follow(&config.name, &client, &scopes.node);
     let persistent = Persistent::start(&config, &objects, own_node.clone(), &events, &env, &scopes.node).await;
     crate::volume_backup::start(&persistent, &own_node, &client, &env, &scopes.node);
@@ -65,37 +65,34 @@ pub(super) async fn start(
     let volumes = Volumes::new(config.pods_dir(), objects.clone(), env.clone(), node.clone());
     let host = host_parts(&config, volumes.with_persistent(persistent), &env).await?;
     let cgroups = host.as_ref().map(|host| &host.cgroups);
-    let fencing = Enforcement::start(&settings, cgroups, &client, &events, &env, &scopes.node).await;
+    let fencing = Enforcement::start(&config, cgroups, &client, &events, &env, &scopes.node).await;
     held.network = host.is_some().then(take_network).transpose()?;
-    let runtime = connect_runtime(&settings, &env, scopes, &client, held).await?;
+    let runtime = connect_runtime(&config, &env, scopes, &client, held).await?;
     held.machine = host.clone().map(|host| Machine {
         config: config.clone(),
         env: env.clone(),
         runtime: runtime.clone(),
         host,
         own_node: own_node.clone(),
-        has_static_pods: settings.pods.manifest_path.is_some(),
     });
     let importer = Importer { config: &config, events: &events, clock: &env.clock, scope: &scopes.node };
     launch_runtime(importer, &runtime, scopes, held).await?;
-    settings.on_runtime_started.inspect(|notify| notify());
-    let health = Arc::new(RuntimeHealth::new(&config));
-    let seen = (runtime.clone(), health.clone(), resources.capacity.clone());
-    let shared = Arc::new(Shared::new(settings.drain_delay));
-    shared.taken.lock().allowed_unsafe_sysctls.clone_from(&settings.pods.allowed_unsafe_sysctls);
+    config.runtime.on_started.inspect(|notify| notify());
+    let health = Arc::new(config.runtime_health());
+    let seen = (runtime.clone(), health.clone(), &resources);
+    let shared = Arc::new(Shared::default());
+    shared.taken.lock().allowed_unsafe_sysctls.clone_from(&config.pods.allowed_unsafe_sysctls);
     let faults = Faults::default();
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
-            .with_settings(&settings.fleet, &resources)
-            .with_network(&settings.network, faults.clone())
+            .with_network_faults(faults.clone())
             .with_devices(devices.clone())
             .with_pressure(shared.pressure.subscribe())
             .watching(own_node.clone())
             .with_shutdown(held.is_shutting_down.subscribe())
-            .with_range_refused(settings.range_refused.clone())
             .with_claim(claim.clone());
 
-    let local = if host.is_some() { Some(LocalPods::load(&settings, &mut objects, &events, &env).await) } else { None };
+    let local = if host.is_some() { Some(LocalPods::load(&config, &mut objects, &events, &env).await) } else { None };
     let api = ApiProgress::new(local.as_ref().is_some_and(|local| local.can_start_offline), claim, &env);
     let plugins =
         Plugins { devices: devices.clone(), csi, registered: api.registered.clone(), scope: scopes.node.clone() };
@@ -121,9 +118,9 @@ pub(super) async fn start(
         api.wait_for(&api.registered).await;
         if let (Some(host), Runtime::Cri(cri)) = (&runner.host, runtime) {
             Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, shared.clone(), &env.clock)).await;
-            let network = network::Settings { faults, ..network_config(&settings, &runner, &health, scopes).await? };
+            let cni = prepare_runtime(cri, &runner, &health, scopes).await?;
             prepare_machine(host, cri, &resources, &runner, scopes).await?;
-            start_network(network, machine_in, cri, &runner, scopes).await?;
+            start_network(cni, faults, machine_in, cri, &runner, scopes).await?;
         } else {
             drop(machine_in);
         }
@@ -134,22 +131,22 @@ pub(super) async fn start(
     let run_pods = async {
         let foreign_pods = machine_ready.await.ok().flatten();
         api.await_online(&shared).await;
-        let images = with_credentials(runner.images.clone(), &settings, runtime, env, scopes).await;
+        let images = with_credentials(runner.images.clone(), config, runtime, env, scopes).await;
         let runner = PodRunner { images, foreign_pods, ..runner.clone() };
         if let Some(local) = local {
             local.start(&runner, &shared, own_node.clone(), &scopes.pods).await;
         }
-        held.pods = Some(Box::pin(start_pods(runner, shared.clone(), &settings, listener, scopes)).await);
+        held.pods = Some(Box::pin(start_pods(runner, shared.clone(), listener, scopes)).await);
         Ok(())
     };
 
     try_join3(Box::pin(register), Box::pin(connect), Box::pin(run_pods)).await?;
-    finish(&settings, &runner, own_node, network_ready_in, &scopes.node);
+    finish(&runner, own_node, network_ready_in, &scopes.node);
     Ok(())
 }
 
-async fn measure(settings: &AgentConfig) -> Result<(NodeResources, Allocatable), AgentError> {
-    let resources = NodeResources::measure(&settings.node, settings.fleet.reserved()).await?;
+async fn measure(config: &Config) -> Result<(NodeResources, Allocatable), AgentError> {
+    let resources = config.measure_resources().await?;
     resources.check().map_err(AgentError::Part)?;
 
     let rest = resources.allocatable();
@@ -157,9 +154,10 @@ async fn measure(settings: &AgentConfig) -> Result<(NodeResources, Allocatable),
     Ok((resources, allocatable))
 }
 
-fn finish(settings: &AgentConfig, runner: &PodRunner, node: OwnNode, ready: watch::Sender<bool>, scope: &Scope) {
-    if let Some((tunnel, server)) = settings.network.reverse_tunnel.clone().zip(settings.node.server.listen) {
-        tunnel.start(server, node, runner.client.clone(), &runner.env, scope);
+fn finish(runner: &PodRunner, node: OwnNode, ready: watch::Sender<bool>, scope: &Scope) {
+    let server = &runner.config.server;
+    if let Some((tunnel, address)) = server.reverse_tunnel.clone().zip(server.listen) {
+        tunnel.start(address, node, runner.client.clone(), &runner.env, scope);
     }
 
     ready.send_replace(true);
@@ -185,50 +183,40 @@ async fn prepare_machine(
 }
 
 async fn host_parts(config: &Config, volumes: Volumes, env: &Env) -> Result<Option<HostParts>, AgentError> {
-    if config.runtime == RuntimeChoice::Simulated {
+    if config.is_simulated() {
         return Ok(None);
     }
-    let cgroups = Cgroups::find(&config.cgroup_root, env.clock.clone()).await?;
+    let cgroups = Cgroups::find(&config.resources.cgroup_root, env.clock.clone()).await?;
     Ok(Some(HostParts { volumes, cgroups, measures: Arc::new(Semaphore::new(MEASURES_MAX)) }))
 }
 
 async fn restore_devices(config: &Config, client: &kube::Client, events: &Recorder, env: &Env) -> Arc<Devices> {
     let devices = Devices::simulated(&config.name, client.clone(), events.clone(), env);
-    if config.runtime == RuntimeChoice::Simulated {
-        Arc::new(devices)
-    } else {
-        devices.restored(config.root_dir.clone()).await
-    }
+    if config.is_simulated() { Arc::new(devices) } else { devices.restored(config.root_dir.clone()).await }
 }
 
-async fn with_credentials(
-    images: Images,
-    settings: &AgentConfig,
-    runtime: &Runtime,
-    env: &Env,
-    scopes: &Scopes,
-) -> Images {
-    let (policy, clock) = (settings.image_verification.clone(), env.clock.clone());
-    let verifier = Verifier::start(policy, runtime.clone(), &settings.node.root_dir, clock, &scopes.pods);
+async fn with_credentials(images: Images, config: &Config, runtime: &Runtime, env: &Env, scopes: &Scopes) -> Images {
+    let (policy, clock) = (config.images.verification.clone(), env.clock.clone());
+    let verifier = Verifier::start(policy, runtime.clone(), &config.root_dir, clock, &scopes.pods);
     images
-        .with_credential_files(credential_files(&settings.node))
-        .with_providers(&settings.fleet.credential_providers)
+        .with_credential_files(credential_files(config))
+        .with_providers(&config.images.credential_providers)
         .with_verifier(verifier.await)
 }
 
 /// Returns when the network's rules match the API. Pods can start once `ready` is used or dropped.
 async fn start_network(
-    mut network: network::Settings,
+    cni: CniPlaces,
+    faults: Faults,
     ready: oneshot::Sender<Option<ForeignPods>>,
     runtime: &CriRuntime,
     runner: &PodRunner,
     scopes: &Scopes,
 ) -> Result<(), AgentError> {
     let PodRunner { config, env, client, .. } = runner;
-    Footprint::of(config, &network).save(&config.root_dir).await;
-    if !network.without.policy {
-        network.sandboxes = running_sandboxes(runtime, env).await;
-    }
+    Footprint::of(config, &cni).save(&config.root_dir).await;
+    let sandboxes = if config.network.without.policy { Vec::new() } else { running_sandboxes(runtime, env).await };
+    let network = config.network_settings(cni, sandboxes, faults);
 
     // Our own CNI plugin makes a pod wait for its policies. On another plugin's network the pod's worker does.
     let ready = network.without.pod_network.then_some(ready);
@@ -259,7 +247,7 @@ async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<ForeignSandbo
 
 /// The node's own, and the kubelet's place. A simulated runtime asks no registry.
 fn credential_files(config: &Config) -> Vec<PathBuf> {
-    if config.runtime == RuntimeChoice::Simulated {
+    if config.is_simulated() {
         return Vec::new();
     }
     vec![config.root_dir.join("config.json"), "/var/lib/kubelet/config.json".into()]
@@ -267,7 +255,7 @@ fn credential_files(config: &Config) -> Vec<PathBuf> {
 
 /// Pods that were left running in another containerd would start a second time, on the same volumes.
 async fn check_same_runtime(config: &Config) -> Result<(), AgentError> {
-    let address = match &config.runtime {
+    let address = match &config.runtime.choice {
         RuntimeChoice::Simulated => return Ok(()),
         RuntimeChoice::External { address } => Some(address.clone()),
         RuntimeChoice::Private => None,
@@ -285,20 +273,19 @@ async fn check_same_runtime(config: &Config) -> Result<(), AgentError> {
 
 /// A handle to the runtime. A private one need not run yet.
 async fn connect_runtime(
-    settings: &AgentConfig,
+    config: &Config,
     env: &Env,
     scopes: &Scopes,
     client: &kube::Client,
     held: &mut Held,
 ) -> Result<Runtime, AgentError> {
-    let config = &settings.node;
     check_same_runtime(config).await?;
-    let address = match &config.runtime {
+    let address = match &config.runtime.choice {
         RuntimeChoice::Simulated => {
-            if let Some(runtime) = &settings.simulated_machine {
+            if let Some(runtime) = &config.runtime.simulated_machine {
                 return Ok(Runtime::Simulated(runtime.clone()));
             }
-            let cidr = match config.network.pod_cidr {
+            let cidr = match config.network.cluster.pod_cidr {
                 Some(cidr) => cidr,
                 None => pod_cidr(config, env, client).await,
             };
@@ -306,9 +293,7 @@ async fn connect_runtime(
         }
         RuntimeChoice::External { address } => address.clone(),
         RuntimeChoice::Private => {
-            let cni = settings.fleet.cni_places(config);
-            held.private =
-                Some(Containerd::configure_with_cni(config, &settings.runtime_handlers, cni, &env.clock).await?);
+            held.private = Some(Containerd::configure(config, &env.clock).await?);
             containerd::socket(config)
         }
     };
@@ -334,41 +319,33 @@ async fn launch_runtime(
     Ok(())
 }
 
-/// The network of the node. Somebody else's runtime looks for CNI plugins in places of its own, and is given the images
-/// here, now that it answers.
-async fn network_config(
-    settings: &AgentConfig,
+/// Returns where the runtime looks for CNI plugins. An external one is asked, and is given the images here, now that it
+/// answers.
+async fn prepare_runtime(
+    runtime: &CriRuntime,
     runner: &PodRunner,
     health: &RuntimeHealth,
     scopes: &Scopes,
-) -> Result<network::Settings, AgentError> {
-    let PodRunner { config, env, runtime, events, .. } = runner;
-    let mut network = settings.network();
-    if config.runtime == RuntimeChoice::Private {
-        let places = settings.fleet.cni_places(config);
-        (network.cni.bin_dir, network.cni.conf_dir) = (places.bin_dir, places.conf_dir);
-    }
-    if let (RuntimeChoice::External { address }, Runtime::Cri(runtime)) = (&config.runtime, runtime) {
-        let mut patience = Patience::new("the runtime does not answer", env);
-        let places = loop {
-            match runtime.cni_places().await {
-                Ok(places) => break places,
-                Err(error) => {
-                    health.found(Some(error.to_string()));
-                    patience.wait(error.to_string()).await;
-                }
-            }
-        };
-        if let Some(places) = places {
-            (network.cni.bin_dir, network.cni.conf_dir) = (places.bin_dir, places.conf_dir);
-        }
+) -> Result<CniPlaces, AgentError> {
+    let PodRunner { config, env, events, .. } = runner;
+    let RuntimeChoice::External { address } = config.runtime.choice.clone() else { return Ok(config.cni_places()) };
 
-        let address = address.clone();
-        let archives = config.image_archives.clone();
-        let importer = Importer { config, events, clock: &env.clock, scope: &scopes.node };
-        importer.run(Box::pin(async move { import_archives(&address, None, &archives).await })).await?;
-    }
-    Ok(network)
+    let mut patience = Patience::new("the runtime does not answer", env);
+    let places = loop {
+        match runtime.cni_places().await {
+            Ok(places) => break places,
+            Err(error) => {
+                health.found(Some(error.to_string()));
+                patience.wait(error.to_string()).await;
+            }
+        }
+    };
+
+    let archives = config.images.archives.clone();
+    let importer = Importer { config, events, clock: &env.clock, scope: &scopes.node };
+    importer.run(Box::pin(async move { import_archives(&address, None, &archives).await })).await?;
+
+    Ok(places.unwrap_or_else(|| config.own_cni_places()))
 }
 
 /// The range the cluster gives this node, once it has.

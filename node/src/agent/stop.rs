@@ -93,7 +93,7 @@ async fn await_not_ready(machine: &Machine) {
 
 /// As at a machine's shutdown: hooks and grace for all pods, bounded, those that the machine needs last.
 async fn farewell(machine: &Machine, pods: &manager::Pods, control: &manager::Control) {
-    let whole = machine.config.shutdown_grace;
+    let whole = machine.config.pods.shutdown_grace;
     let critical = whole / CRITICAL_PART;
     for (is_critical, grace) in [(false, whole.saturating_sub(critical)), (true, critical)] {
         if whole.is_zero() {
@@ -140,8 +140,8 @@ async fn has_no_pods(machine: &Machine) -> bool {
 
 async fn remove_network(machine: &Machine) {
     let scope = Scope::root("network-removal");
-    let config = network::Settings { has_static_pods: machine.has_static_pods, ..machine.config.network_settings() };
-    let removal = network::remove(&config, &machine.env, &scope);
+    let leftovers = machine.config.network_removal();
+    let removal = network::remove(&leftovers, &machine.env, &scope);
     match machine.env.clock.timeout(PART_LIMIT, removal).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "the node's rules and routes are not removed"),
@@ -166,7 +166,7 @@ async fn stop_pods(machine: &Machine) {
             return;
         }
     };
-    let is_shared = machine.config.runtime != RuntimeChoice::Private;
+    let is_shared = machine.config.runtime.choice != RuntimeChoice::Private;
     let ours = observed.iter().filter(|(_, pod)| manager::is_ours(pod, &machine.config.name, is_shared));
     join_all(ours.map(|(uid, pod)| stop_pod(machine, uid, pod))).await;
 }

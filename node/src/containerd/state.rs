@@ -38,7 +38,7 @@ fn is_shown(directory: &Path) -> bool {
 /// Whether a container in a user namespace can reach its root file system. In another containerd, it is taken to.
 pub(crate) async fn is_reachable(config: &Config) -> bool {
     let directory = config.containerd_dir();
-    config.runtime != RuntimeChoice::Private || blocking(move || is_shown(&directory)).await
+    config.runtime.choice != RuntimeChoice::Private || blocking(move || is_shown(&directory)).await
 }
 
 /// Returns the path to configure. Nothing is shown for containerd 1, which has no user namespaces.

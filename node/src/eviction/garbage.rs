@@ -31,7 +31,7 @@ impl Garbage {
     /// To be called once the archives are imported.
     pub(super) async fn new(config: Arc<Config>, runtime: Runtime, clock: Clock) -> Result<Self, RuntimeError> {
         let mut preloaded = BTreeSet::new();
-        for archive in config.image_archives.clone() {
+        for archive in config.images.archives.clone() {
             let shown = archive.display().to_string();
             let names = blocking(move || archive_image_names(&archive)).await.unwrap_or_default();
             let mut is_known = !names.is_empty();

@@ -39,7 +39,6 @@ const CLEANUP_POLL: Duration = Duration::from_millis(200);
 struct Evictor {
     runner: PodRunner,
     shared: Arc<Shared>,
-    options: EvictionOptions,
     collector: Collector,
     monitor: Monitor,
     garbage: Garbage,
@@ -51,25 +50,19 @@ struct Evictor {
 }
 
 /// Measures once, so that the first pods are admitted by real conditions, and goes on until the scope ends.
-pub(crate) async fn start(
-    runner: PodRunner,
-    shared: Arc<Shared>,
-    options: EvictionOptions,
-    scope: &Scope,
-) -> Result<(), RuntimeError> {
+pub(crate) async fn start(runner: PodRunner, shared: Arc<Shared>, scope: &Scope) -> Result<(), RuntimeError> {
     if let Some(volumes) = runner.host.as_ref().and_then(|host| host.volumes.persistent()) {
-        volumes.set_soft_thresholds(options.soft.clone());
+        volumes.set_soft_thresholds(runner.config.eviction.soft.clone());
     }
     let mut evictor = Evictor {
         collector: Collector::of(&runner),
-        monitor: Monitor::new(runner.config.eviction_hard.clone(), options.clone()),
+        monitor: Monitor::new(runner.config.eviction.clone()),
         garbage: Garbage::new(runner.config.clone(), runner.runtime.clone(), runner.env.clock.clone()).await?,
         evicted: BTreeSet::new(),
         image_gc_due: runner.env.clock.now(),
         is_blind: false,
         runner,
         shared,
-        options,
     };
     // A series that starts at 0 shows its first eviction in a rate.
     for signal in Signal::ALL.map(Signal::name).into_iter().chain(LIMIT_SIGNALS) {
@@ -165,7 +158,8 @@ impl Evictor {
     /// The periodic collection, which keeps the image file system between its low and high thresholds.
     async fn collect_images(&mut self, levels: &Levels) {
         self.image_gc_due = self.runner.env.clock.now() + IMAGE_GC_PERIOD;
-        let EvictionOptions { image_gc_high: high, image_gc_low: low, image_minimum_age, .. } = self.options;
+        let EvictionOptions { image_gc_high: high, image_gc_low: low, image_minimum_age, .. } =
+            self.runner.config.eviction;
         let disk = levels.image_disk.bytes;
         let (used, percent) = (disk.whole.abs_diff(disk.left), disk.whole.unsigned_abs() / 100);
         let is_full = high < 100 && used >= percent * u64::from(high);
@@ -221,7 +215,7 @@ impl Evictor {
         tracing::warn!(pod = %key.described(), reason = message, "evicting a pod");
         self.runner.events.pod(pod, Level::Warning, "Evicted", message.clone());
         KUBELET.evictions.with_label_values(&[breach.signal.name()]).inc();
-        let grace = if breach.is_hard { Duration::ZERO } else { self.options.max_pod_grace };
+        let grace = if breach.is_hard { Duration::ZERO } else { self.runner.config.eviction.max_pod_grace };
         self.shared.evict(&key.uid, Verdict::evicted_for_pressure(message, grace));
         let known: BTreeSet<String> = self.shared.pods.all().iter().map(|pod| PodKey::of(pod).uid).collect();
         self.evicted.retain(|uid| known.contains(uid));

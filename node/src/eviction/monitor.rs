@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_env::clock::Instant;
 
 use crate::machine::{Level, Levels, Pressure};
-use crate::thresholds::{EvictionOptions, Signal, Thresholds};
+use crate::thresholds::{EvictionOptions, Signal};
 
 /// A threshold that has been crossed for at least its grace period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,6 @@ pub(super) struct Breach {
 
 #[derive(Debug)]
 pub(super) struct Monitor {
-    hard: Thresholds,
     options: EvictionOptions,
     /// Since when each threshold (a signal, and whether it is the hard one) has been crossed without interruption.
     crossed_since: BTreeMap<(Signal, bool), Instant>,
@@ -28,14 +27,14 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(hard: Thresholds, options: EvictionOptions) -> Self {
-        Self { hard, options, crossed_since: BTreeMap::new(), breaches: Vec::new(), last_crossed: BTreeMap::new() }
+    pub(super) fn new(options: EvictionOptions) -> Self {
+        Self { options, crossed_since: BTreeMap::new(), breaches: Vec::new(), last_crossed: BTreeMap::new() }
     }
 
     /// Returns the most urgent breach: hard thresholds before soft ones, and memory before the rest.
     pub(super) fn observe(&mut self, levels: &Levels, now: Instant) -> Option<Breach> {
         let previous = std::mem::take(&mut self.breaches);
-        for (is_hard, thresholds) in [(true, &self.hard), (false, &self.options.soft)] {
+        for (is_hard, thresholds) in [(true, &self.options.hard), (false, &self.options.soft)] {
             for signal in Signal::ALL {
                 let level = level(levels, signal);
                 let threshold = thresholds.least(signal, level.whole);
@@ -90,7 +89,8 @@ mod tests {
 
     /// Plays measurements of free memory at given seconds. Returns whether a breach was hard, and the condition.
     fn play(options: EvictionOptions, measurements: &[(u64, i64)]) -> Vec<(Option<bool>, bool)> {
-        let mut monitor = Monitor::new("memory.available<100,nodefs.inodesFree<5".parse().unwrap(), options);
+        let hard = "memory.available<100,nodefs.inodesFree<5".parse().unwrap();
+        let mut monitor = Monitor::new(EvictionOptions { hard, ..options });
         let start = quorate_env::Clock::real().now();
         let play = |(second, left): &(u64, i64)| {
             let (disk, now) = (FileSystem::default(), start + Duration::from_secs(*second));

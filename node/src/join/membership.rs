@@ -22,9 +22,9 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::{ClusterNetwork, Leaf, ServerTls};
 use super::{JoinError, Joining, renewal};
 use crate::balancer::{self, Probe, refresh};
-use crate::config::{ClusterNetwork, Leaf, ServerTls};
 use crate::uplink;
 
 pub(super) const FILE: &str = "membership.json";

@@ -6,9 +6,8 @@ use std::str::FromStr;
 use quorate_api::quantity::Quantity;
 use quorate_env::blocking;
 
-use super::{Capacity, LookError, SIMULATED_PIDS, memory, pids_max};
+use super::{Capacity, Host, LookError, SIMULATED_PIDS, memory, pids_max};
 use crate::cgroup::PodsLimits;
-use crate::config::{Config, RuntimeChoice};
 use crate::thresholds::Thresholds;
 
 const MIB: i64 = 1 << 20;
@@ -56,7 +55,7 @@ impl FromStr for Reserved {
 }
 
 impl Reserved {
-    pub(crate) fn plus(self, other: Self) -> Self {
+    pub fn plus(self, other: Self) -> Self {
         Self {
             cpu_milli: self.cpu_milli.saturating_add(other.cpu_milli),
             memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
@@ -81,9 +80,13 @@ pub(crate) struct NodeResources {
 }
 
 impl NodeResources {
-    pub(crate) async fn measure(config: &Config, reserved: Reserved) -> Result<Self, LookError> {
-        let capacity = Capacity::of(config).await?;
-        let (ordinary_memory, pids, huge_pages) = if config.runtime == RuntimeChoice::Simulated {
+    pub(crate) async fn measure(
+        host: Option<Host<'_>>,
+        hard: &Thresholds,
+        reserved: Reserved,
+    ) -> Result<Self, LookError> {
+        let capacity = Capacity::of(host).await?;
+        let (ordinary_memory, pids, huge_pages) = if host.is_none() {
             (capacity.memory_bytes, SIMULATED_PIDS, BTreeMap::new())
         } else {
             // A kernel without huge pages has no such line.
@@ -96,7 +99,7 @@ impl NodeResources {
             })
             .await?
         };
-        Ok(Self { huge_pages, ..Self::new(capacity, ordinary_memory, pids, &config.eviction_hard, reserved) })
+        Ok(Self { huge_pages, ..Self::new(capacity, ordinary_memory, pids, hard, reserved) })
     }
 
     /// Of a simulated node that has just this much for pods.

@@ -381,7 +381,8 @@ impl Manager {
     }
 
     async fn admit(&self, uid: &str, pod: &Pod, node: Option<&Node>) -> Result<(), Refusal> {
-        let machine = admission::Machine { has_apparmor: machine::has_apparmor(&self.runner.config).await };
+        let machine =
+            admission::Machine { has_apparmor: machine::has_apparmor(self.runner.config.is_simulated()).await };
         admission::check_pressure(pod, *self.shared.pressure.borrow())?;
         let mut node = node.map(Cow::Borrowed);
         if Devices::may_concern(pod)
@@ -461,7 +462,7 @@ impl Manager {
 
     fn is_orphan(&self, uid: &str, pod: &PodObservation) -> bool {
         let config = &self.runner.config;
-        let shared = matches!(config.runtime, RuntimeChoice::External { .. });
+        let shared = matches!(config.runtime.choice, RuntimeChoice::External { .. });
         let ours = is_ours(pod, &config.name, shared);
         ours && !uid.is_empty() && !self.workers.contains_key(uid) && !self.ended_meanwhile.contains(uid)
     }

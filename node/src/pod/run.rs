@@ -296,7 +296,8 @@ impl PodRunner {
 
     /// The error is a text for an event.
     async fn sandbox_config(&self, pod: &Pod, attempt: u32) -> Result<PodSandboxConfig, String> {
-        let cluster = ClusterDns { server: self.config.network.dns, domain: self.config.network.domain.clone() };
+        let cluster =
+            ClusterDns { server: self.config.network.cluster.dns, domain: self.config.network.cluster.domain.clone() };
         let mut resolv_conf = if self.host.is_some() { read_resolvers(RESOLV_CONF).await? } else { String::new() };
         // A resolver of the machine's own answers nobody in a pod; it tells there whom it asks.
         if only_loopback(&resolv_conf) {
@@ -309,7 +310,7 @@ impl PodRunner {
             log_root: &self.config.pod_logs_dir(),
             dns: resolver_config(pod, &cluster, &resolv_conf),
             cgroup_parent: parent.unwrap_or_default(),
-            domain: &self.config.network.domain,
+            domain: &self.config.network.cluster.domain,
             user_namespace: self.user_namespace(pod).await?,
         };
         config::for_sandbox(pod, attempt, &context).map_err(|error| described(&error))

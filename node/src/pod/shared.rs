@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
@@ -20,8 +19,6 @@ pub(crate) struct Shared {
     /// The resources that are allocated to each admitted pod.
     pub taken: Mutex<Taken>,
     pub pressure: watch::Sender<Pressure>,
-    /// How long SIGTERM waits for service proxies to remove a ready endpoint.
-    pub drain_delay: Duration,
     /// Present if the node is one of many simulated ones. Their pods keep no worker while nothing happens to them, and a
     /// worker holds one of these turns until it has reported, so that they start no faster than the API takes statuses.
     pub fleet_turns: Option<Arc<Semaphore>>,
@@ -47,10 +44,6 @@ struct Mailbox {
 }
 
 impl Shared {
-    pub(crate) fn new(drain_delay: Duration) -> Self {
-        Self { drain_delay, ..Self::default() }
-    }
-
     pub(crate) fn in_fleet(self, turns: Arc<Semaphore>) -> Self {
         Self { fleet_turns: Some(turns), ..self }
     }

@@ -1,15 +1,15 @@
 //! What a person is told of the container runtime: that it cannot be used and what to do, and that it can be again.
 //! Told when it changes, not at each look.
 
-use parking_lot::Mutex;
+use std::path::Path;
 
-use crate::config::{Config, RuntimeChoice};
+use parking_lot::Mutex;
 
 /// How a containerd answers that has no CRI.
 const NO_CRI: &str = "unknown service runtime.v1";
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RuntimeHealth {
     socket: String,
     /// The next step, unless the complaint itself tells a better one.
@@ -29,20 +29,14 @@ enum Change {
 }
 
 impl RuntimeHealth {
-    pub fn new(config: &Config) -> Self {
-        let (socket, advice) = match &config.runtime {
-            RuntimeChoice::External { address } => {
-                let advice = "start the containerd that listens there, or name its socket with --containerd-address";
-                (address.display().to_string(), advice.to_owned())
-            }
-            RuntimeChoice::Private => {
-                let log = config.containerd_dir().join("containerd.log");
-                let advice = format!("it is started again if it has ended; its log is {}", log.display());
-                (config.containerd_socket().display().to_string(), advice)
-            }
-            RuntimeChoice::Simulated => (String::new(), String::new()),
-        };
-        Self { socket, advice, last: Mutex::default() }
+    pub(crate) fn external(socket: &Path) -> Self {
+        let advice = "start the containerd that listens there, or name its socket with --containerd-address";
+        Self { socket: socket.display().to_string(), advice: advice.to_owned(), last: Mutex::default() }
+    }
+
+    pub(crate) fn private(socket: &Path, log: &Path) -> Self {
+        let advice = format!("it is started again if it has ended; its log is {}", log.display());
+        Self { socket: socket.display().to_string(), advice, last: Mutex::default() }
     }
 
     /// What was found at a look: why the runtime cannot be used, if it cannot.

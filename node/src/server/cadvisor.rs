@@ -68,7 +68,7 @@ pub(super) async fn metrics(
         targets.into_iter().filter_map(row).collect()
     };
     let capacity =
-        sources.capacity.get_or_try_init(|| Capacity::of(&node.config)).await.map_err(|error| failed(&error))?;
+        sources.capacity.get_or_try_init(|| Capacity::of(node.config.host())).await.map_err(|error| failed(&error))?;
     let devices = page::devices(&rows).await;
     let machine = [
         Family::new("machine_cpu_cores", GAUGE, "Logical CPUs.").with(&[], capacity.cpu_milli / 1000),

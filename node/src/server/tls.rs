@@ -11,7 +11,7 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-use crate::config::ServerTls;
+use crate::join::ServerTls;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {

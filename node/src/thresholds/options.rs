@@ -1,4 +1,4 @@
-//! The settings of eviction and image garbage collection beside the hard thresholds.
+//! The settings of eviction and image garbage collection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,6 +8,8 @@ use super::{Signal, Thresholds};
 /// The defaults are the kubelet's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvictionOptions {
+    /// How little may be left of the machine before the node is under pressure.
+    pub hard: Thresholds,
     /// Thresholds that evict only after they have been crossed for their grace period.
     pub soft: Thresholds,
     pub soft_grace: BTreeMap<Signal, Duration>,
@@ -28,6 +30,7 @@ pub struct EvictionOptions {
 impl Default for EvictionOptions {
     fn default() -> Self {
         Self {
+            hard: Thresholds::default(),
             soft: Thresholds(BTreeMap::new()),
             soft_grace: BTreeMap::new(),
             max_pod_grace: Duration::ZERO,

@@ -25,7 +25,7 @@ pub(crate) use self::record::is_released_link;
 use self::record::{Key, Record, Stored};
 use self::space::Space;
 use super::{Failure, SetUpError, mount_table};
-use crate::config::{Config, RuntimeChoice};
+use crate::config::Config;
 use crate::csi::Drivers;
 use crate::locks::Locks;
 use crate::objects::Objects;
@@ -162,7 +162,7 @@ impl Persistent {
         scope: &Scope,
     ) -> Arc<Self> {
         let root = std::path::absolute(&config.root_dir).unwrap_or_else(|_| config.root_dir.clone());
-        let (is_simulated, stored) = (config.runtime == RuntimeChoice::Simulated, root.clone());
+        let (is_simulated, stored) = (config.is_simulated(), root.clone());
         let Stored { records, damaged } =
             if is_simulated { Stored::default() } else { blocking(move || record::load(&stored)).await };
         let released: Vec<Key> =
@@ -184,8 +184,8 @@ impl Persistent {
             drivers: Arc::new(Drivers::new(config.name.clone(), &root, api.clone(), env.clock.clone())),
             node: config.name.clone(),
             installation,
-            cgroup_root: config.cgroup_root.clone(),
-            space: Mutex::new(Space { root: root.clone(), hard: config.eviction_hard.clone(), soft: None }),
+            cgroup_root: config.resources.cgroup_root.clone(),
+            space: Mutex::new(Space { root: root.clone(), hard: config.eviction.hard.clone(), soft: None }),
             scratch_prefix,
             has_trash: AtomicBool::new(!is_simulated),
             is_purge_failing: AtomicBool::new(false),

@@ -15,7 +15,7 @@ use quorate_env::{Env, Scope};
 use quorate_node_network::cni::plugin_main;
 use quorate_node_network::dns;
 use quorate_node_network::network::faults::Faults;
-use quorate_node_network::network::{self, CniConfig, Handle, Settings, Without, wireguard};
+use quorate_node_network::network::{self, CniConfig, Handle, Removal, Settings, Without, wireguard};
 use serde_json::{Value, json};
 
 use crate::api::FakeApi;
@@ -154,11 +154,9 @@ impl Room {
 fn node_config(number: u8, address: Ipv4Addr, dir: &Path) -> Settings {
     Settings {
         node: format!("n{number}"),
-        addresses: vec![address],
-        ipv6_address: None,
-        ipv6_only: false,
+        addresses: vec![address.into()],
         pod_cidr: None,
-        service_cidr: Some("10.96.0.0/16".parse().unwrap()),
+        service_cidr: "10.96.0.0/16".parse().unwrap(),
         dns: Some(dns::Settings {
             address: DNS.into(),
             domain: "cluster.local".into(),
@@ -174,8 +172,7 @@ fn node_config(number: u8, address: Ipv4Addr, dir: &Path) -> Settings {
             conf_dir: dir.join("net.d"),
             socket: dir.join("agent.sock"),
         },
-        pod_mtu: None,
-        tunnel_mtu: None,
+        mtu: None,
         sandboxes: Vec::new(),
         has_static_pods: false,
         localhost_node_ports: false,
@@ -248,7 +245,7 @@ impl Node {
 
     /// Take away what the stopped agent left.
     pub(crate) fn remove(&self) {
-        let config = self.config();
+        let config = Removal { state_dir: self.config().state_dir, ipv4_dns: Some(DNS), keeps_cache: false };
         self.namespace.inside(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kube::client::Body;
 use quorate_env::{Env, Scope};
+use quorate_node::Config;
 use quorate_node::fleet::{Access, run_agents};
-use quorate_node::{AgentConfig, Config};
 use serde_json::json;
 
 use crate::api::Api;
@@ -35,7 +35,7 @@ async fn no_status_write_is_abandoned_because_it_waited_for_a_seat() {
         }
     });
     let root = tempfile::tempdir().unwrap();
-    let nodes = (0..NODES).map(|node| AgentConfig::new(Config { name: format!("n{node}"), ..config(root.path()) }));
+    let nodes = (0..NODES).map(|node| Config { name: format!("n{node}"), ..config(root.path()) });
     let client = kube::Client::new(service, "default");
     let fleet = run_agents(nodes.collect(), Access::Impersonated, env.clone(), Scope::root("test"), client);
     for index in 0..PODS {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_env::{Env, Scope};
+use quorate_node::run_agent;
 use quorate_node::runtime::SimulatedRuntime;
-use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -15,8 +15,8 @@ const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 /// The pod before the clock is set by `step` milliseconds, and five simulated minutes later.
 async fn after_step(step: i64, web: Value) -> (Value, Value) {
     let (api, env) = (Api::new(), Env::simulated("2026-06-01T00:00:00Z".parse().unwrap(), 1));
-    let mut settings = AgentConfig::new(config("/nonexistent".as_ref()));
-    settings.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
+    let mut settings = config("/nonexistent".as_ref());
+    settings.runtime.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
     let mut agent = run_agent(settings, env.clone(), Scope::root("test"), api.client());
     api.put("pods", web);
     env.clock.timeout(Duration::from_secs(15), &mut agent).await.unwrap_err();

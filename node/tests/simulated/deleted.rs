@@ -8,8 +8,8 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use kube::client::Body;
 use quorate_env::{Env, Scope};
+use quorate_node::run_agent;
 use quorate_node::runtime::SimulatedRuntime;
-use quorate_node::{AgentConfig, run_agent};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
@@ -38,8 +38,8 @@ async fn it_registers_again_although_its_watch_was_revoked_before_the_event() {
             }))
         }
     });
-    let mut settings = AgentConfig::new(config("/nonexistent".as_ref()));
-    settings.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
+    let mut settings = config("/nonexistent".as_ref());
+    settings.runtime.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
     let agent = run_agent(settings, env.clone(), Scope::root("test"), kube::Client::new(service, "default"));
     let deletion = async {
         env.clock.sleep(Duration::from_secs(65)).await;

@@ -11,8 +11,8 @@ use hyper::body::Frame;
 use kube::client::Body;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
+use quorate_node::run_agent;
 use quorate_node::runtime::SimulatedRuntime;
-use quorate_node::{AgentConfig, run_agent};
 
 use crate::api::Api;
 use crate::config;
@@ -61,8 +61,8 @@ async fn renewals(answered: usize, then: Then) -> String {
             Ok::<_, kube::Error>(response.map(|body| body.map_err(tower::BoxError::from).boxed_unsync()))
         }
     });
-    let mut settings = AgentConfig::new(config("/nonexistent".as_ref()));
-    settings.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
+    let mut settings = config("/nonexistent".as_ref());
+    settings.runtime.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
     let agent = run_agent(settings, env.clone(), Scope::root("test"), kube::Client::new(service, "default"));
     env.clock.timeout(Duration::from_secs(95), agent).await.unwrap_err();
     seen.lock().clone()

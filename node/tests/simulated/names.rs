@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 use quorate_node::agent::AgentError;
 use quorate_node::runtime::SimulatedRuntime;
-use quorate_node::{AgentConfig, Config, run_agent};
+use quorate_node::{Config, run_agent};
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -16,9 +16,8 @@ type Agent = BoxFuture<'static, Result<(), AgentError>>;
 
 /// On a machine of its own, at 192.0.2.`host`.
 fn agent(api: &Api, host: u8, env: &Env, scope: &Scope) -> Agent {
-    let config = Config { addresses: vec![[192, 0, 2, host].into()], ..config("/nonexistent".as_ref()) };
-    let mut settings = AgentConfig::new(config);
-    settings.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
+    let mut settings = Config { addresses: vec![[192, 0, 2, host].into()], ..config("/nonexistent".as_ref()) };
+    settings.runtime.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
     run_agent(settings, env.clone(), scope.clone(), api.client())
 }
 

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use quorate_env::{Env, Scope};
-use quorate_node::{AgentConfig, run_agent};
+use quorate_node::run_agent;
 use serde_json::{Value, json};
 
 use super::{Api, config, phase, pod};
@@ -17,7 +17,7 @@ fn secret(name: &str, password: &str) -> Value {
 async fn an_image_on_the_node_needs_credentials_that_have_pulled_it() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
-    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(config(root.path()), Env::real(), scope.clone(), api.client());
     let story = async {
         for (name, password) in [("own", "right"), ("copy", "right"), ("guess", "wrong")] {
             api.put("secrets", secret(name, password));

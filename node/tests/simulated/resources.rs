@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_env::{Clock, Env, Scope};
+use quorate_node::run_agent;
 use quorate_node::thresholds::{EvictionOptions, Signal};
-use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 
 use super::api::Api;
@@ -15,9 +15,8 @@ async fn with_agent(eviction: EvictionOptions, story: impl AsyncFnOnce(&Api, &Cl
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
-    let config = quorate_node::Config { eviction_hard: "memory.available<1Gi".parse().unwrap(), ..config(root.path()) };
-    let mut settings = AgentConfig::new(config);
-    settings.eviction = eviction;
+    let mut settings = config(root.path());
+    settings.eviction = EvictionOptions { hard: "memory.available<1Gi".parse().unwrap(), ..eviction };
     let agent = run_agent(settings, env.clone(), scope.clone(), api.client());
     let story = async {
         story(&api, &env.clock).await;

@@ -7,8 +7,8 @@ use http::header::RETRY_AFTER;
 use kube::client::Body;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
+use quorate_node::run_agent;
 use quorate_node::runtime::SimulatedRuntime;
-use quorate_node::{AgentConfig, run_agent};
 use serde_json::json;
 
 use crate::api::Api;
@@ -32,8 +32,8 @@ async fn writes(ending: &'static str, admitted: usize, retry_after: u32) -> Vec<
             if is_shed { Ok(shed.body(Body::from(b"later".to_vec())).unwrap()) } else { inner.send(request).await }
         }
     });
-    let mut settings = AgentConfig::new(config("/nonexistent".as_ref()));
-    settings.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
+    let mut settings = config("/nonexistent".as_ref());
+    settings.runtime.simulated_machine = Some(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
     let agent = run_agent(settings, env.clone(), Scope::root("test"), kube::Client::new(service, "default"));
     api.put("pods", pod("web", json!({"containers": [{"name": "c", "image": "nginx:1"}]})));
     env.clock.timeout(Duration::from_mins(2), agent).await.unwrap_err();

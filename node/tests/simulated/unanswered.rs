@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kube::client::Body;
 use quorate_env::{Env, Scope};
 use quorate_node::config::ServerConfig;
-use quorate_node::{AgentConfig, Config, run_agent};
+use quorate_node::{Config, run_agent};
 use serde_json::json;
 use tokio::sync::Notify;
 
@@ -33,9 +33,13 @@ async fn a_nodes_own_write_is_not_counted_as_another_clients() {
         }
     });
     let certificates = https::Certificates::new("127.0.0.1");
-    let listening =
-        ServerConfig { listen: "127.0.0.1:0".parse().ok(), or_any_port: true, tls: Some(certificates.tls.clone()) };
-    let settings = AgentConfig::new(Config { server: listening, ..config(root.path()) });
+    let listening = ServerConfig {
+        listen: "127.0.0.1:0".parse().ok(),
+        or_any_port: true,
+        tls: Some(certificates.tls.clone()),
+        ..ServerConfig::default()
+    };
+    let settings = Config { server: listening, ..config(root.path()) };
     let agent = run_agent(settings, Env::real(), scope.clone(), kube::Client::new(service, "default"));
     let story = async {
         api.put("pods", pod("web", json!({"containers": [{"name": "c", "image": "nginx:1"}]})));

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sched::{CloneFlags, setns, unshare};
-use quorate_node::config::{ClusterNetwork, ServerConfig};
-use quorate_node::{Config, RuntimeChoice};
+use quorate_node::Config;
+use quorate_node::config::RuntimeChoice;
+use quorate_node::join::ClusterNetwork;
 
 use crate::https::Certificates;
 
@@ -51,33 +52,26 @@ impl Machine {
     }
 
     pub(crate) fn config(&self) -> Config {
-        Config {
-            name: "n1".into(),
-            addresses: vec![ADDRESS.parse().unwrap()],
-            zone: None,
-            labels: [].into(),
-            root_dir: self.root.path().to_owned(),
-            runtime: RuntimeChoice::Private,
-            image_archives: vec![self.root.path().join("busybox.tar")],
-            network: ClusterNetwork {
-                pod_cidr: Some("10.244.1.0/24".parse().unwrap()),
-                service_cidr: "10.96.0.0/16".parse().unwrap(),
-                dns: "10.96.0.10".parse().unwrap(),
-                domain: "cluster.local".into(),
-            },
-            server: ServerConfig {
-                listen: Some(Self::server()),
-                or_any_port: false,
-                tls: Some(self.certificates.tls.clone()),
-            },
-            cgroup_root: CGROUP.into(),
-            binary: std::env::current_exe().unwrap(),
-            max_pods: 110,
-            run_proxy: false,
-            run_dns: false,
-            shutdown_grace: quorate_node::config::SHUTDOWN_GRACE,
-            eviction_hard: "memory.available<10Mi".parse().unwrap(),
-        }
+        let cluster = ClusterNetwork {
+            pod_cidr: Some("10.244.1.0/24".parse().unwrap()),
+            service_cidr: "10.96.0.0/16".parse().unwrap(),
+            dns: "10.96.0.10".parse().unwrap(),
+            domain: "cluster.local".into(),
+        };
+
+        let mut config = Config::new("n1".into(), self.root.path().to_owned());
+        config.addresses = vec![ADDRESS.parse().unwrap()];
+        config.binary = std::env::current_exe().unwrap();
+        config.runtime.choice = RuntimeChoice::Private;
+        config.resources.cgroup_root = CGROUP.into();
+        config.eviction.hard = "memory.available<10Mi".parse().unwrap();
+        config.images.archives = vec![self.root.path().join("busybox.tar")];
+        config.pods.shutdown_grace = quorate_node::config::SHUTDOWN_GRACE;
+        config.network.cluster = cluster;
+        config.network.without.proxy = true;
+        config.server.listen = Some(Self::server());
+        config.server.tls = Some(self.certificates.tls.clone());
+        config
     }
 
     /// Run a future on a runtime of which every thread lives in a new network namespace.

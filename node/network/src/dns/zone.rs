@@ -55,11 +55,7 @@ impl Answer {
 
 impl Zone {
     /// `None` when the domain is not a DNS name.
-    pub fn new(domain: &str, server: Ipv4Addr) -> Option<Self> {
-        Self::served_at(domain, server.into())
-    }
-
-    pub(super) fn served_at(domain: &str, server: IpAddr) -> Option<Self> {
+    pub(super) fn new(domain: &str, server: IpAddr) -> Option<Self> {
         let mut name = Name::from_ascii(domain).ok()?.to_lowercase();
         name.set_fqdn(true);
         let labels = labels_of(&name);

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::{IpNet, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use quorate_env::{Backoff, Clock, Env, Scope};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -36,9 +36,9 @@ use crate::events::{Level, Recorder};
 use crate::proxy::family::Family;
 use crate::proxy::health::HealthChecks;
 use crate::proxy::nft;
-use crate::proxy::planner::{HostPort, Origin, PublishedPort, Viewpoint};
+use crate::proxy::planner::{PublishedPort, Viewpoint};
 use crate::proxy::progress::Progress;
-use crate::proxy::ruleset::{Constants, Neighbours, Ruleset};
+use crate::proxy::ruleset::{Neighbours, Ruleset};
 use crate::proxy::timing::Timing;
 
 /// How long changes are collected before they are written.
@@ -102,8 +102,12 @@ impl Dataplane {
 /// What the owner task is started with.
 #[derive(Debug)]
 pub(crate) struct Setup {
-    pub(crate) constants: Constants,
-    pub(crate) viewpoint: Viewpoint,
+    pub(crate) node: String,
+    /// The IPv4 range of this node's pods.
+    pub(crate) local_pods: Option<Ipv4Net>,
+    pub(crate) services: Option<Ipv4Net>,
+    /// The cluster DNS address, if this node serves it.
+    pub(crate) own_dns: Option<IpAddr>,
     /// Services are programmed.
     pub(crate) proxy: bool,
     /// Addresses of this node, for flows to its ports.
@@ -111,10 +115,7 @@ pub(crate) struct Setup {
     pub(crate) catalog: SharedCatalog,
     pub(crate) ipam: Arc<Mutex<Ipam>>,
     pub(crate) netlink: rtnetlink::Handle,
-    pub(crate) published: Vec<(String, Ipv4Addr, Vec<HostPort>)>,
     pub(crate) ipv6_address: Option<Ipv6Addr>,
-    /// The cluster DNS address, if it is IPv6 and this node serves it.
-    pub(crate) ipv6_dns: Option<IpAddr>,
     /// The family of the network between nodes.
     pub(crate) underlay: Family,
     /// The node's address in that family.
@@ -123,7 +124,7 @@ pub(crate) struct Setup {
     pub(crate) encrypt_pod_traffic: bool,
     pub(crate) tunnel_mtu: Option<u32>,
     pub(crate) faults: Faults,
-    pub(crate) probe_cache: Option<Cache>,
+    pub(crate) probe_cache: Cache,
     pub(crate) policy_namespaces: Option<PolicyNamespaces>,
 }
 
@@ -140,7 +141,7 @@ pub(crate) struct Tunnels {
 pub(crate) fn spawn(
     setup: Setup,
     feed: mpsc::Receiver<Update>,
-    events: Option<Recorder>,
+    events: Recorder,
     env: &Env,
     scope: &Scope,
 ) -> (Dataplane, Tunnels) {
@@ -187,16 +188,16 @@ pub(crate) fn spawn(
 
 fn tables(setup: &Setup) -> [ServiceTable; 2] {
     let others = Neighbours { pod_network: setup.without_pod_network, proxy: !setup.proxy };
-    let addresses = setup.addresses.iter().copied().map(IpAddr::V4).collect();
-    let mut ipv4 =
-        ServiceTable::new(Ruleset::ipv4(&setup.constants, others), Origin::ipv4(&setup.viewpoint), addresses);
-    for (sandbox, address, ports) in &setup.published {
-        ipv4.set_host_ports(sandbox, &ports.iter().map(|port| port.to((*address).into())).collect::<Vec<_>>());
-    }
-    let own_dns = setup.ipv6_dns;
-    let origin = Origin { family: Family::V6, node: setup.viewpoint.node.clone(), own_dns, ..Origin::default() };
-    let addresses = setup.ipv6_address.map(IpAddr::V6).into_iter().collect();
-    [ipv4, ServiceTable::new(Ruleset::ipv6(own_dns, others), origin, addresses)]
+    let table = |family: Family, local_pods: Option<Ipv4Net>, services: Option<Ipv4Net>, addresses: Vec<IpAddr>| {
+        let own_dns = setup.own_dns.filter(|address| family.has(*address));
+        let viewpoint = Viewpoint { family, node: setup.node.clone(), local_pods: local_pods.map(IpNet::V4), own_dns };
+        ServiceTable::new(Ruleset { family, others, services, own_dns }, viewpoint, addresses)
+    };
+
+    [
+        table(Family::V4, setup.local_pods, setup.services, setup.addresses.iter().copied().map(IpAddr::V4).collect()),
+        table(Family::V6, None, None, setup.ipv6_address.map(IpAddr::V6).into_iter().collect()),
+    ]
 }
 
 struct Owner {
@@ -208,7 +209,7 @@ struct Owner {
     ipv6_pods: Option<Ipv6Net>,
     /// A range that this machine cannot use, which is not reported again.
     unusable_ipv6: Option<Ipv6Net>,
-    events: Option<Recorder>,
+    events: Recorder,
     health: HealthChecks,
     timing: Timing,
     paths: Paths,
@@ -289,7 +290,7 @@ impl Owner {
                 self.dirty.extend(touched);
             }
             Update::Nodes(change) => {
-                let own = &self.setup.viewpoint.node;
+                let own = &self.setup.node;
                 let (zone, vxlan) = (self.nodes.zone(own).map(str::to_owned), self.nodes.vxlan(own));
                 self.nodes_dirty |= self.nodes.update(change);
                 self.nodes.vxlan(own).warn_if_newly_invalid(vxlan);
@@ -314,9 +315,9 @@ impl Owner {
 
     /// Reports once for each version of a Service's exposure, so it comes before the catalog takes the change.
     fn report_invalid_ranges(&self, change: &Change) {
-        let (events, entries) = match (&self.events, change) {
-            (Some(events), Change::Service(entry)) => (events, std::slice::from_ref(entry)),
-            (Some(events), Change::Services(entries)) => (events, entries.as_slice()),
+        let entries = match change {
+            Change::Service(entry) => std::slice::from_ref(entry),
+            Change::Services(entries) => entries.as_slice(),
             _ => return,
         };
         let catalog = self.setup.catalog.read();
@@ -324,7 +325,7 @@ impl Owner {
             let key = &entry.service.key;
             let changed = entry.exposure.as_deref().filter(|exposure| catalog.exposure(key) != Some(exposure));
             if let Some((service, message)) = changed.and_then(|exposure| exposure.warning(key)) {
-                events.record(service, Level::Warning, "InvalidSourceRange", message);
+                self.events.record(service, Level::Warning, "InvalidSourceRange", message);
             }
         }
     }
@@ -398,7 +399,7 @@ impl Owner {
         }
         let catalog = self.setup.catalog.read();
         let dead = self.liveness.dead.borrow().clone();
-        let zone = self.nodes.zone(&self.setup.viewpoint.node);
+        let zone = self.nodes.zone(&self.setup.node);
         for table in &mut self.tables[..self.families] {
             for key in dirty {
                 table.plan(key, &catalog, zone, &dead);
@@ -409,12 +410,12 @@ impl Owner {
     /// Only once the rules are in force: a load balancer sends traffic as soon as a check succeeds.
     fn serve_health_checks(&mut self, dirty: &BTreeSet<ServiceKey>) {
         self.health.set_proxy_healthy(true);
-        self.health.set_node_leaving(self.nodes.is_leaving(&self.setup.viewpoint.node));
+        self.health.set_node_leaving(self.nodes.is_leaving(&self.setup.node));
         let catalog = self.setup.catalog.read();
         for key in dirty.iter().filter(|_| self.setup.proxy) {
             let exposure = catalog.exposure(key).filter(|exposure| !exposure.has_other_proxy);
             let port = exposure.and_then(|exposure| exposure.health_check_port);
-            self.health.set(key, port, catalog.groups_of(key), &self.setup.viewpoint.node);
+            self.health.set(key, port, catalog.groups_of(key), &self.setup.node);
         }
     }
 
@@ -438,12 +439,12 @@ impl Owner {
             return Ok(());
         }
         let observed = plan::Observed {
-            node: &self.setup.viewpoint.node,
+            node: &self.setup.node,
             demands_encryption: self.setup.encrypt_pod_traffic,
             nodes: &self.nodes,
             record: self.record.as_ref(),
-            local_pods: self.setup.viewpoint.local_pods,
-            services: self.setup.constants.services,
+            local_pods: self.setup.local_pods,
+            services: self.setup.services,
         };
         let plan = plan::Plan::of(&observed);
         self.guard.write(&plan, &observed, &self.clock).await?;
@@ -480,7 +481,7 @@ impl Owner {
 
     /// Among the other nodes that have an endpoint.
     fn choose_probe_targets(&self) {
-        let (catalog, own) = (self.setup.catalog.read(), self.setup.viewpoint.node.as_str());
+        let (catalog, own) = (self.setup.catalog.read(), self.setup.node.as_str());
         let probes = self.setup.proxy && !self.setup.without_pod_network;
         let policy_namespaces = self.setup.policy_namespaces.as_ref().and_then(|known| known.lock().clone());
         let mut endpoints: BTreeMap<&str, BTreeSet<PeerPod>> = BTreeMap::new();
@@ -526,10 +527,10 @@ impl Owner {
 
     /// Ranges of pods.
     async fn take_nodes(&mut self) {
-        let own = self.nodes.get(&self.setup.viewpoint.node).and_then(|node| node.pods);
-        if let Some(range) = own.filter(|range| self.setup.viewpoint.local_pods != Some(*range)) {
+        let own = self.nodes.get(&self.setup.node).and_then(|node| node.pods);
+        if let Some(range) = own.filter(|range| self.setup.local_pods != Some(*range)) {
             tracing::info!(%range, "pod addresses of this node");
-            self.setup.viewpoint.local_pods = Some(range);
+            self.setup.local_pods = Some(range);
             self.setup.ipam.lock().await.set_range(range);
             // Which endpoints are this node's own pods has changed for all services.
             self.dirty.extend(self.setup.catalog.read().services().map(|service| service.key.clone()));
@@ -537,7 +538,7 @@ impl Owner {
         self.take_ipv6_range().await;
         let [ipv4, ipv6] = &mut self.tables;
         let ranges = self.nodes.values().filter_map(|node| node.pods).map(IpNet::V4).collect();
-        ipv4.set_pod_ranges(self.setup.viewpoint.local_pods.map(IpNet::V4), &ranges);
+        ipv4.set_pod_ranges(self.setup.local_pods.map(IpNet::V4), &ranges);
         if self.families > 1 {
             let ranges = self.nodes.entries().filter_map(|entry| entry.ipv6_pods).map(IpNet::V6).collect();
             ipv6.set_pod_ranges(self.ipv6_pods.map(IpNet::V6), &ranges);
@@ -546,7 +547,7 @@ impl Owner {
     }
 
     async fn take_ipv6_range(&mut self) {
-        let own = self.nodes.entry(&self.setup.viewpoint.node).and_then(|entry| entry.ipv6_pods);
+        let own = self.nodes.entry(&self.setup.node).and_then(|entry| entry.ipv6_pods);
         let Some(range) = own.filter(|_| own != self.ipv6_pods && own != self.unusable_ipv6) else { return };
         if let Err(error) = ipv6::enable() {
             tracing::warn!(%range, %error, "pods get no IPv6 addresses; enable IPv6 on this machine and restart the agent");
@@ -562,7 +563,7 @@ impl Owner {
     /// While traffic is encrypted, VXLAN goes to a node's address in its pod range, which only WireGuard reaches.
     fn ipv6_tunnel(&self, is_encrypted: bool) -> Option<ipv6::Tunnel> {
         let local_pods = self.ipv6_pods?;
-        let others = self.nodes.entries().filter(|it| it.routes_ipv6 && it.node.name != self.setup.viewpoint.node);
+        let others = self.nodes.entries().filter(|it| it.routes_ipv6 && it.node.name != self.setup.node);
         let peers = others.filter_map(|entry| {
             let node = entry.address(self.setup.underlay)?;
             let via = if is_encrypted { vxlan::node_address(entry.node.pods?).into() } else { node };
@@ -589,7 +590,7 @@ impl Owner {
             // No route is wanted, so this removes those of an earlier run.
             return self.paths.converge().await;
         }
-        let own = &self.setup.viewpoint.node;
+        let own = &self.setup.node;
         let tunnelled = |node: &&NodeAddress| self.nodes.forces_vxlan(own) || self.nodes.forces_vxlan(&node.name);
         let members = self.members_without_node().into_iter().filter_map(|member| match member {
             IpAddr::V4(address) => Some(address),
@@ -610,7 +611,7 @@ impl Owner {
                 .filter_map(|node| node.address)
                 .chain(forced_members)
                 .collect(),
-            local_pods: self.setup.viewpoint.local_pods,
+            local_pods: self.setup.local_pods,
             members,
             ready: self.nodes.entries().filter(|it| it.node.ready).filter_map(|it| it.address(family)).collect(),
             own: self.nodes.vxlan(own),

@@ -9,7 +9,7 @@ use rtnetlink::Handle;
 
 use crate::netlink::{self, NetlinkError};
 
-/// Holds an IPv6 address, for which the released configuration of a removal has no place.
+/// Holds an IPv6 address, for which the node's footprint has no place.
 const IPV6_FILE: &str = "dns-ipv6";
 
 /// Lets [`remove`] find the address.

@@ -42,9 +42,7 @@ pub enum Source {
 
 impl Source {
     pub const ALL: [Self; 4] = [Self::Services, Self::Slices, Self::Endpoints, Self::Nodes];
-}
 
-impl Source {
     fn path(self) -> &'static str {
         match self {
             Self::Services => "/api/v1/services",
@@ -55,22 +53,15 @@ impl Source {
     }
 }
 
-pub(crate) fn updates(
-    sources: &[Source],
-    cache: Option<&Cache>,
-    client: &Client,
-    env: &Env,
-    scope: &Scope,
-) -> mpsc::Receiver<Update> {
+pub(crate) fn updates(cache: &Cache, client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
     let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
+    let sources = Source::ALL;
     let named = sources.iter().map(|source| (source.path().rsplit('/').next().unwrap_or_default(), source.path()));
-    let mut items = member_feed::items(member_feed::NETWORK, named.collect(), client, env);
-    if let Some(cache) = cache {
-        items = cache.wrap(sources.iter().map(|source| source.path()).collect(), items);
-    }
+    let items = member_feed::items(member_feed::NETWORK, named.collect(), client, env);
+    let mut items = cache.wrap(sources.iter().map(|source| source.path()).collect(), items);
     let count = sources.len();
     let mut lists: Vec<(Source, Batch)> = sources.iter().map(|source| (*source, Batch::default())).collect();
-    let cache = cache.cloned();
+    let cache = cache.clone();
     scope.spawn_lasting_until_cancelled("network-feed", async move {
         while let Some(item) = items.next().await {
             let Item::Event(index, event) = item else { continue };
@@ -80,7 +71,7 @@ pub(crate) fn updates(
                 if sender.send(update).await.is_err() {
                     return;
                 }
-                if let Some(cache) = cache.as_ref().filter(|_| is_listed) {
+                if is_listed {
                     cache.note_delivery(count);
                 }
             }

@@ -94,12 +94,12 @@ impl HostCheck {
     async fn sysctls(&self, uplink: Option<String>) -> Sysctls {
         let ipam = self.ipam.lock().await;
         let without = self.config.without;
-        let mut sysctls = Sysctls { has_ipv6: self.config.ipv6_only || ipam.has_ipv6(), ..Sysctls::default() };
+        let mut sysctls = Sysctls { has_ipv6: self.config.is_ipv6_only() || ipam.has_ipv6(), ..Sysctls::default() };
 
         if without.pod_network && !(without.policy && without.proxy) {
             sysctls.optional.extend(["iptables", "ip6tables"].map(|family| format!("bridge/bridge-nf-call-{family}")));
         }
-        if self.config.ipv6_only {
+        if self.config.is_ipv6_only() {
             return sysctls;
         }
 

@@ -58,10 +58,10 @@ pub(super) struct Liveness {
 
 impl Liveness {
     /// The `cache` keeps a dead node avoided across a restart, after which it would count as one that never answered.
-    pub(super) fn start(cache: Option<Cache>, clock: Clock, scope: &Scope) -> Self {
+    pub(super) fn start(cache: Cache, clock: Clock, scope: &Scope) -> Self {
         let (targets, mut wanted) = watch::channel(Targets::default());
         let ((found, dead), (due, report)) = (watch::channel(BTreeSet::new()), watch::channel(None));
-        let cached = cache.as_ref().and_then(|cache| cache.get(CACHED_LIST)).unwrap_or_default();
+        let cached = cache.get(CACHED_LIST).unwrap_or_default();
         let peers = cached.into_iter().filter_map(|(name, text)| Some((name, serde_json::from_str(&text).ok()?)));
         let (noted, mut findings) = watch::channel(Findings { peers: peers.collect(), ..Findings::default() });
         scope.spawn_until_cancelled("node-probes", probe_rounds(wanted.clone(), noted, cache, clock));
@@ -97,7 +97,7 @@ fn verdict(targets: &Targets, findings: &Findings) -> (BTreeSet<String>, Option<
 async fn probe_rounds(
     mut wanted: watch::Receiver<Targets>,
     findings: watch::Sender<Findings>,
-    cache: Option<Cache>,
+    cache: Cache,
     clock: Clock,
 ) {
     // A round before the targets are known would discard the cached findings.
@@ -116,10 +116,8 @@ async fn probe_rounds(
         let checks: Vec<_> = checked.map(|(name, peer)| probe(name, peer, Health::FAILED, &clock)).collect();
         let (peers, checks) = tokio::join!(join_all(probes), join_all(checks));
 
-        if let Some(cache) = &cache {
-            let list = peers.iter().map(|(name, health)| (name.clone(), json!(health).to_string()));
-            cache.set(CACHED_LIST, list.collect());
-        }
+        let list = peers.iter().map(|(name, health)| (name.clone(), json!(health).to_string()));
+        cache.set(CACHED_LIST, list.collect());
         findings.send_modify(|findings| {
             findings.peers = peers.into_iter().collect();
             findings.refuted.retain(|name| reported.contains_key(name));

@@ -38,7 +38,7 @@ pub(super) fn start(
     scope: &Scope,
 ) {
     // A relay to a loopback address would connect to itself.
-    let addresses = config.main_address().into_iter().chain(config.ipv6_address.map(IpAddr::V6));
+    let addresses = config.main_address().into_iter().chain(config.ipv6_address().map(IpAddr::V6));
     let addresses: Vec<IpAddr> = addresses.filter(|address| !address.is_loopback()).collect();
     let relay =
         Relay { connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)), clock: clock.clone(), scope: scope.clone() };

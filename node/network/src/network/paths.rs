@@ -92,7 +92,7 @@ impl Paths {
             netlink: setup.netlink.clone(),
             ipam: setup.ipam.clone(),
             own: setup.main_address,
-            own_dns: setup.constants.own_dns.map(IpAddr::V4).or(setup.ipv6_dns),
+            own_dns: setup.own_dns,
             clock: env.clock.clone(),
             wanted: Wanted::default(),
             written: None,

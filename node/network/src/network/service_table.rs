@@ -12,7 +12,7 @@ use crate::proxy::conntrack::{self, TrackedFlow};
 use crate::proxy::family::Family;
 use crate::proxy::maps::{Backend, Chain, Key};
 use crate::proxy::nft::{self, NftError};
-use crate::proxy::planner::{Origin, Plan, PublishedPort, plan_service};
+use crate::proxy::planner::{Plan, PublishedPort, Viewpoint, plan_service};
 use crate::proxy::presence;
 use crate::proxy::ruleset::{Reload, Ruleset};
 use crate::proxy::shadow::{Delta, Model};
@@ -22,7 +22,7 @@ use crate::proxy::weights::Weights;
 
 pub(super) struct ServiceTable {
     rules: Ruleset,
-    origin: Origin,
+    viewpoint: Viewpoint,
     /// Of this node.
     addresses: Vec<IpAddr>,
     model: Model,
@@ -47,9 +47,9 @@ impl Written {
 }
 
 impl ServiceTable {
-    pub(super) fn new(rules: Ruleset, origin: Origin, addresses: Vec<IpAddr>) -> Self {
+    pub(super) fn new(rules: Ruleset, viewpoint: Viewpoint, addresses: Vec<IpAddr>) -> Self {
         let (model, source_ranges) = (Model::default(), SourceRanges::new(rules.family));
-        Self { rules, origin, addresses, model, source_ranges, is_loaded: false, chains: BTreeSet::new() }
+        Self { rules, viewpoint, addresses, model, source_ranges, is_loaded: false, chains: BTreeSet::new() }
     }
 
     pub(super) fn family(&self) -> Family {
@@ -63,13 +63,13 @@ impl ServiceTable {
     }
 
     pub(super) fn set_pod_ranges(&mut self, local: Option<IpNet>, all: &BTreeSet<IpNet>) {
-        self.origin.local_pods = local;
+        self.viewpoint.local_pods = local;
         self.model.set_pod_ranges(local, all);
     }
 
     /// `zone` is this node's; the endpoints on `dead` nodes are avoided.
     pub(super) fn plan(&mut self, key: &ServiceKey, catalog: &Catalog, zone: Option<&str>, dead: &BTreeSet<String>) {
-        let (service, exposure, from) = (catalog.proxied_service(key), catalog.exposure(key), &self.origin);
+        let (service, exposure, from) = (catalog.proxied_service(key), catalog.exposure(key), &self.viewpoint);
         let groups = catalog.proxied_groups(key);
         let hints = Hints::seen_from(catalog.hints_of(key), &from.node, zone);
         let mut wanted = match (service, liveness::living(groups.iter().copied(), dead)) {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 
 use super::faults::Faults;
 use super::foreign::ForeignSandbox;
@@ -14,14 +14,12 @@ use crate::proxy::family::Family;
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub node: String,
-    /// IPv4 addresses of this node; the first one is its main address.
-    pub addresses: Vec<Ipv4Addr>,
-    pub ipv6_address: Option<Ipv6Addr>,
-    /// Pods have no IPv4, and nodes reach each other by their IPv6 addresses.
-    pub ipv6_only: bool,
-    /// Addresses for pods. When absent, those of the Node object are waited for.
-    pub pod_cidr: Option<Ipv4Net>,
-    pub service_cidr: Option<Ipv4Net>,
+    /// The first one of the pods' family is the node's main address.
+    pub addresses: Vec<IpAddr>,
+    /// Addresses for pods; an IPv6 range means that they have no IPv4. When absent, the IPv4 range of the Node object is
+    /// waited for.
+    pub pod_cidr: Option<IpNet>,
+    pub service_cidr: IpNet,
     /// The node serves DNS if this is present.
     pub dns: Option<dns::Settings>,
     /// A process is left that serves DNS after the scope has ended.
@@ -31,10 +29,8 @@ pub struct Settings {
     /// Allocations and keys are kept here.
     pub state_dir: PathBuf,
     pub cni: CniConfig,
-    /// MTU of pod interfaces; that of the node's own interface when absent.
-    pub pod_mtu: Option<u32>,
-    /// Overrides the MTU that tunnels take from the node's own interface.
-    pub tunnel_mtu: Option<u32>,
+    /// Of pod interfaces, and of the network below the tunnels; that of the node's own interface when absent.
+    pub mtu: Option<u32>,
     /// The sandboxes from before a restart, as the runtime reports them.
     pub sandboxes: Vec<ForeignSandbox>,
     /// The last known state outlives a shutdown, since such pods need a network before the API answers.
@@ -47,34 +43,74 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Pods have no IPv4, and nodes reach each other by their IPv6 addresses.
+    pub(super) fn is_ipv6_only(&self) -> bool {
+        matches!(self.pod_cidr, Some(IpNet::V6(_)))
+    }
+
     /// The family of the network between nodes.
     pub(super) fn underlay(&self) -> Family {
-        if self.ipv6_only { Family::V6 } else { Family::V4 }
+        if self.is_ipv6_only() { Family::V6 } else { Family::V4 }
     }
 
     pub(super) fn main_address(&self) -> Option<IpAddr> {
-        self.underlay().pick(self.addresses.first().copied().map(IpAddr::V4), self.ipv6_address.map(IpAddr::V6))
+        self.addresses.iter().copied().find(|address| self.underlay().has(*address))
+    }
+
+    pub(super) fn ipv4_addresses(&self) -> Vec<Ipv4Addr> {
+        let ipv4 = |address: &IpAddr| match address {
+            IpAddr::V4(address) => Some(*address),
+            IpAddr::V6(_) => None,
+        };
+        self.addresses.iter().filter_map(ipv4).collect()
+    }
+
+    pub(super) fn ipv6_address(&self) -> Option<Ipv6Addr> {
+        self.addresses.iter().find_map(|address| match address {
+            IpAddr::V4(_) => None,
+            IpAddr::V6(address) => Some(*address),
+        })
+    }
+
+    pub(super) fn ipv4_pods(&self) -> Option<Ipv4Net> {
+        self.pod_cidr.and_then(ipv4_range)
+    }
+
+    pub(super) fn ipv4_services(&self) -> Option<Ipv4Net> {
+        ipv4_range(self.service_cidr)
     }
 
     /// The cluster DNS address, if this node serves it.
     pub(super) fn own_dns(&self) -> Option<IpAddr> {
         self.dns.as_ref().map(|dns| dns.address)
     }
+}
 
-    pub fn ipv4_dns(&self) -> Option<Ipv4Addr> {
-        match self.own_dns()? {
-            IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => None,
-        }
+fn ipv4_range(range: IpNet) -> Option<Ipv4Net> {
+    match range {
+        IpNet::V4(range) => Some(range),
+        IpNet::V6(_) => None,
     }
 }
 
-/// The parts that are left to other programs. DNS is served in any case.
+/// What [`remove`](super::remove) must know of a stopped network.
+#[derive(Debug, Clone)]
+pub struct Removal {
+    pub state_dir: PathBuf,
+    /// The cluster DNS address, if the node served it. `state_dir` may have no record of an IPv4 one.
+    pub ipv4_dns: Option<Ipv4Addr>,
+    /// The last known state stays, since static pods need a network before the API answers.
+    pub keeps_cache: bool,
+}
+
+/// The parts that are left to other programs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Without {
     /// No CNI files, routes, tunnels or probes of peers.
     pub pod_network: bool,
+    /// Another program, such as kube-proxy, implements Services.
     pub proxy: bool,
+    /// Another program enforces NetworkPolicies, or none does.
     pub policy: bool,
 }
 

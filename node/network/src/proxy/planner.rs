@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::IpNet;
 
 use super::family::Family;
 use super::maps::{Backend, Key, Verdict};
@@ -23,28 +23,13 @@ const MAX_EXTERNAL_FRONTS: usize = 1 << 16;
 /// From where a service is looked at.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Viewpoint {
-    /// This node's name: its endpoints are the local ones.
-    pub node: String,
-    /// Pods of this node have their addresses here.
-    pub local_pods: Option<Ipv4Net>,
-    /// An address whose port 53 this node answers itself.
-    pub own_dns: Option<Ipv4Addr>,
-}
-
-/// A [`Viewpoint`] for either family.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Origin {
     pub(crate) family: Family,
+    /// This node's name: its endpoints are the local ones.
     pub(crate) node: String,
+    /// Pods of this node have their addresses here.
     pub(crate) local_pods: Option<IpNet>,
+    /// An address whose port 53 this node answers itself.
     pub(crate) own_dns: Option<IpAddr>,
-}
-
-impl Origin {
-    pub(crate) fn ipv4(from: &Viewpoint) -> Self {
-        let (local_pods, own_dns) = (from.local_pods.map(IpNet::V4), from.own_dns.map(IpAddr::V4));
-        Self { family: Family::V4, node: from.node.clone(), local_pods, own_dns }
-    }
 }
 
 /// A Service's addresses of one family.
@@ -108,7 +93,7 @@ pub(crate) fn plan_service<'a>(
     service: &Service,
     exposure: Option<&Exposure>,
     groups: impl Iterator<Item = &'a Group>,
-    from: &Origin,
+    from: &Viewpoint,
     hints: &Hints,
 ) -> Plan {
     let mut plan = Plan::default();
@@ -154,7 +139,7 @@ impl Endpoints {
         groups: &[(&Group, PortNumbers<'_>)],
         port: &ServicePort,
         ports: usize,
-        from: &Origin,
+        from: &Viewpoint,
         hints: &Hints,
     ) -> Self {
         let of_port = groups.iter().filter_map(|(group, numbers)| {
@@ -184,7 +169,7 @@ fn port_numbers(group: &Group) -> PortNumbers<'_> {
     group.ports.iter().rev().map(|port| ((port.name.as_str(), port.protocol), port.port)).collect()
 }
 
-fn candidates<'a>(group: &'a Group, port: u16, from: &'a Origin) -> impl Iterator<Item = Candidate> + 'a {
+fn candidates<'a>(group: &'a Group, port: u16, from: &'a Viewpoint) -> impl Iterator<Item = Candidate> + 'a {
     group.endpoints.iter().filter(|endpoint| from.family.has(endpoint.address)).map(move |endpoint| Candidate {
         backend: Backend { address: endpoint.address, port },
         local: endpoint.node.as_deref() == Some(&from.node),
@@ -210,7 +195,7 @@ impl Plan {
         addresses: &Addresses,
         port: &ServicePort,
         endpoints: &Endpoints,
-        from: &Origin,
+        from: &Viewpoint,
     ) {
         self.left_out = self.left_out.max(endpoints.left_out);
         let everyone = self.target(service, port, "cluster", &endpoints.all);

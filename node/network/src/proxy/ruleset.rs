@@ -1,7 +1,7 @@
 //! The constant rules, and the text of transactions. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use ipnet::Ipv4Net;
 
@@ -44,15 +44,6 @@ const RAW_PREROUTING: &str = "type filter hook prerouting priority -300;";
 /// Name, hook and rules of each chain. An empty hook means that other chains lead there.
 type Chains = Vec<(&'static str, &'static str, Vec<String>)>;
 
-/// What the constant rules depend on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Constants {
-    /// Packets to an address of this range that nobody translated go nowhere.
-    pub services: Option<Ipv4Net>,
-    /// An address of the range that this node answers itself.
-    pub own_dns: Option<Ipv4Addr>,
-}
-
 /// The parts that other programs implement on this node.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Neighbours {
@@ -74,19 +65,13 @@ pub enum Reload {
 pub(crate) struct Ruleset {
     pub(crate) family: Family,
     pub(crate) others: Neighbours,
-    services: Option<Ipv4Net>,
-    own_dns: Option<IpAddr>,
+    /// Packets to an address of this range that nobody translated go nowhere.
+    pub(crate) services: Option<Ipv4Net>,
+    /// An address of the range that this node answers itself.
+    pub(crate) own_dns: Option<IpAddr>,
 }
 
 impl Ruleset {
-    pub(crate) fn ipv4(constants: &Constants, others: Neighbours) -> Self {
-        Self { family: Family::V4, others, services: constants.services, own_dns: constants.own_dns.map(IpAddr::V4) }
-    }
-
-    pub(crate) fn ipv6(own_dns: Option<IpAddr>, others: Neighbours) -> Self {
-        Self { family: Family::V6, others, services: None, own_dns }
-    }
-
     pub(crate) fn table(&self) -> &'static str {
         self.family.pick(TABLE, TABLE_IPV6)
     }

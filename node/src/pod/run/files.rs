@@ -77,7 +77,7 @@ fn hosts_text(runner: &PodRunner, at: &Situation) -> String {
         format!("# Kubernetes-managed hosts file (host network).\n{own}")
     } else {
         let addresses = runner.addresses(at).pod;
-        managed_hosts(&at.pod, &addresses, &runner.config.network.domain)
+        managed_hosts(&at.pod, &addresses, &runner.config.network.cluster.domain)
     };
     let aliases = at.pod.spec.as_ref().and_then(|spec| spec.host_aliases.as_deref()).unwrap_or_default();
     if !aliases.is_empty() {

@@ -26,7 +26,7 @@ impl Worker {
         if let Some(done) = self.sidecar_hooks.get(id) {
             return BeforeSignal::AwaitHook(done.clone());
         }
-        let delay = self.shared.drain_delay.saturating_sub(self.memory.terminating_for(now));
+        let delay = self.runner.config.pods.drain_delay.saturating_sub(self.memory.terminating_for(now));
         // Only deletion and a shutdown take a pod out of its Services before its containers stop.
         let is_withdrawn = at.pod.metadata.deletion_timestamp.is_some() || self.memory.leaving.is_some();
         let is_draining = is_withdrawn && !self.runner.runtime.is_simulated();

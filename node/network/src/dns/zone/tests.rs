@@ -37,7 +37,7 @@ fn catalog() -> Catalog {
 }
 
 fn ask_in(catalog: &Catalog, name: &str, kind: RecordType) -> Result<Vec<String>, &'static str> {
-    let zone = Zone::new("cluster.local", Ipv4Addr::new(10, 96, 0, 10)).unwrap();
+    let zone = Zone::new("cluster.local", Ipv4Addr::new(10, 96, 0, 10).into()).unwrap();
     match zone.lookup(catalog, &Name::from_ascii(name).unwrap(), kind) {
         Answer::Records { answers, additionals } => {
             let text = |record: &Record| record.data.to_string();
@@ -227,7 +227,7 @@ fn imports_have_their_cluster_set_ip() {
     ] {
         assert_eq!(ask(unknown, RecordType::A), Err("no such name"), "{unknown}");
     }
-    let zone = Zone::new("cluster.local", Ipv4Addr::new(10, 96, 0, 10)).unwrap();
+    let zone = Zone::new("cluster.local", Ipv4Addr::new(10, 96, 0, 10).into()).unwrap();
     assert_eq!(zone.soa_for(&Name::from_ascii(name).unwrap()).name.to_string(), "clusterset.local.");
 }
 

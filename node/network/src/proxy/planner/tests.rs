@@ -4,12 +4,12 @@ use super::*;
 use crate::catalog::samples::{endpoint, service, slice};
 use crate::catalog::{Endpoint, Slice};
 
-fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Origin) -> Plan {
+fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Viewpoint) -> Plan {
     plan_service(service, None, groups, from, &Hints::default())
 }
 
-fn from_n1() -> Origin {
-    Origin {
+fn from_n1() -> Viewpoint {
+    Viewpoint {
         node: "n1".into(),
         local_pods: Some("10.244.1.0/24".parse().unwrap()),
         own_dns: Some([10, 96, 0, 10].into()),
@@ -157,11 +157,11 @@ fn endpoints_beyond_the_bound_are_counted() {
     let address = |number: usize| Ipv4Addr::from_bits(0x0af4_0000 + u32::try_from(number).unwrap()).to_string();
     let endpoints: Vec<_> = (0..MAX_BACKENDS + 3).map(|number| endpoint(&address(number))).collect();
     let slice = slice("web-1", "web", endpoints);
-    let plan = plan(&service, slice.groups.iter(), &Origin::default());
+    let plan = plan(&service, slice.groups.iter(), &Viewpoint::default());
     let largest = plan.pools.values().map(|pool| pool.backends.len()).max();
     assert_eq!((largest, plan.left_out), (Some(MAX_BACKENDS), 3));
     let ports = (1..=64).map(|port| ServicePort { port, ..service.ports[0].clone() }).collect();
-    let wide = self::plan(&Service { ports, ..service }, slice.groups.iter(), &Origin::default());
+    let wide = self::plan(&Service { ports, ..service }, slice.groups.iter(), &Viewpoint::default());
     assert_eq!(wide.pools.values().map(|pool| pool.backends.len()).sum::<usize>(), MAX_SLOTS);
 }
 
@@ -187,7 +187,7 @@ fn each_family_gets_its_own_addresses_and_endpoints() {
     let slice = slice("web", "web", [endpoint("10.244.1.2"), endpoint("fd00:1::2")]);
     let exposure = Exposure { external_ipv6: vec!["2001:db8::1".parse().unwrap()], ..Exposure::default() };
     let planned = |web: &Service, family| -> Vec<String> {
-        let from = Origin { family, ..Origin::default() };
+        let from = Viewpoint { family, ..Viewpoint::default() };
         let plan = plan_service(web, Some(&exposure), slice.groups.iter(), &from, &Hints::default());
         let backends = plan.pools.values().flat_map(|pool| &pool.backends).map(ToString::to_string);
         plan.fronts.keys().map(ToString::to_string).chain(backends).collect()

@@ -1,5 +1,6 @@
 //! Transactions as text. `node/tests/it/services.rs` shows that the kernel takes them.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::*;
@@ -36,11 +37,12 @@ fn an_update_makes_unknown_chains_then_removes_then_adds() {
 
 #[test]
 fn a_full_load_of_nothing_is_the_constant_table() {
-    let constants =
-        Constants { services: Some("10.96.0.0/16".parse().unwrap()), own_dns: Some(Ipv4Addr::new(10, 96, 0, 10)) };
-    insta::assert_snapshot!(
-        Ruleset::ipv4(&constants, Neighbours::default()).full_load(&Delta::default(), Reload::Keep)
-    );
+    let ruleset = Ruleset {
+        services: Some("10.96.0.0/16".parse().unwrap()),
+        own_dns: Some(Ipv4Addr::new(10, 96, 0, 10).into()),
+        ..Ruleset::default()
+    };
+    insta::assert_snapshot!(ruleset.full_load(&Delta::default(), Reload::Keep));
 }
 
 #[test]

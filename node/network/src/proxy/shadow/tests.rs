@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::catalog::samples::{endpoint, service, slice};
 use crate::catalog::{Catalog, Change, Endpoint, Group, Protocol, Service, ServiceEntry, SliceSource};
-use crate::proxy::planner::{HostPort, HostProtocol, Origin, plan_service};
+use crate::proxy::planner::{HostPort, HostProtocol, Viewpoint, plan_service};
 use crate::proxy::topology::Hints;
 
 /// Refuses what nft refuses: removing what is not there, adding what is.
@@ -167,11 +167,11 @@ fn udp_fronts_name_the_living_and_the_gone() {
     assert_eq!(model.udp_fronts(&touched, &delta), BTreeMap::from([(place, None)]));
 }
 
-fn viewpoint() -> Origin {
-    Origin { node: "n1".into(), local_pods: "10.244.1.0/24".parse().ok(), ..Origin::default() }
+fn viewpoint() -> Viewpoint {
+    Viewpoint { node: "n1".into(), local_pods: "10.244.1.0/24".parse().ok(), ..Viewpoint::default() }
 }
 
-fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Origin) -> Plan {
+fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Viewpoint) -> Plan {
     plan_service(service, None, groups, from, &Hints::default())
 }
 

@@ -32,7 +32,7 @@ impl FromStr for RuntimeHandler {
 }
 
 /// The tables for containerd's configuration. Of handlers with one name, the last counts.
-pub(super) fn tables(handlers: &[RuntimeHandler]) -> String {
+pub(crate) fn tables(handlers: &[RuntimeHandler]) -> String {
     // Listing any runtime replaces containerd's built-in list. Without a list, containerd 2 drops the snapshotter too.
     let listed = handlers.iter().map(|handler| (handler.name.as_str(), handler.runtime.as_str()));
     let all: std::collections::BTreeMap<_, _> = [(RUNC, RUNC_SHIM)].into_iter().chain(listed).collect();
