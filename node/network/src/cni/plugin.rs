@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{Ipv6Addr, Shutdown};
+use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,8 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::protocol::{
-    Added, Call, CniError, Command, MAX_REQUEST_BYTES, NetworkConfig, Reply, Request, VERSIONS, add_ipv6, add_result,
-    code, error_result,
+    CniError, Command, MAX_REQUEST_BYTES, NetworkConfig, Request, Response, VERSIONS, add_result, code, error_result,
 };
 use crate::netlink;
 
@@ -70,30 +69,18 @@ fn call(
         return loopback(command, version, environment, config);
     }
     let request = request(command, environment, config)?;
-    let call = Call { request, ipv6_host_ports: config.runtime_config.ipv6_host_ports()? };
-    match ask_agent(&config.socket, &call)? {
-        Reply::Added { added, ipv6, ipv6_only } => {
-            Ok(Some(add_answer(version, &call.request, &added, ipv6, ipv6_only)))
+    match ask_agent(&config.socket, &request)? {
+        Response::Added(added) => {
+            let namespace = request.namespace_path.unwrap_or_default();
+            Ok(Some(add_result(version, &request.interface, &namespace.to_string_lossy(), &added)))
         }
-        Reply::Done => Ok(None),
-        Reply::Failed(error) => Err(error),
+        Response::Done => Ok(None),
+        Response::Failed(error) => Err(error),
     }
 }
 
 fn environment_error(message: impl Into<String>) -> CniError {
     CniError::new(code::INVALID_ENVIRONMENT, message)
-}
-
-fn add_answer(version: &str, request: &Request, added: &Added, ipv6: Option<Ipv6Addr>, ipv6_only: bool) -> Value {
-    let namespace = request.namespace_path.as_deref().unwrap_or(Path::new("")).to_string_lossy();
-    let mut result = add_result(version, &request.interface, &namespace, added);
-    if ipv6_only {
-        (result["ips"], result["routes"]) = (Value::Array(Vec::new()), Value::Array(Vec::new()));
-    }
-    if let Some(address) = ipv6 {
-        add_ipv6(&mut result, version, address);
-    }
-    result
 }
 
 fn request(
@@ -119,6 +106,7 @@ fn request(
         pod: pod_of(environment.get("CNI_ARGS").map_or("", String::as_str)),
         host_ports: config.runtime_config.host_ports()?,
         alive: config.valid_attachments.clone(),
+        ipv6_host_ports: config.runtime_config.ipv6_host_ports()?,
     })
 }
 
@@ -137,7 +125,7 @@ fn pod_of(arguments: &str) -> String {
     }
 }
 
-fn ask_agent(socket: &Path, call: &Call) -> Result<Reply, CniError> {
+fn ask_agent(socket: &Path, request: &Request) -> Result<Response, CniError> {
     if socket.as_os_str().is_empty() {
         return Err(CniError::new(code::INVALID_CONFIGURATION, "the network configuration has no \"socket\""));
     }
@@ -150,7 +138,7 @@ fn ask_agent(socket: &Path, call: &Call) -> Result<Reply, CniError> {
     let mut stream = UnixStream::connect(socket).map_err(unreachable)?;
     stream.set_read_timeout(Some(AGENT_DEADLINE)).map_err(unreachable)?;
     stream.set_write_timeout(Some(AGENT_DEADLINE)).map_err(unreachable)?;
-    let body = serde_json::to_vec(call).map_err(unreadable)?;
+    let body = serde_json::to_vec(request).map_err(unreadable)?;
     stream.write_all(&body).map_err(unreachable)?;
     stream.shutdown(Shutdown::Write).map_err(unreachable)?;
     let mut answer = Vec::new();

@@ -1,4 +1,6 @@
 //! What plugin and agent say to each other, and the formats of the CNI specification.
+//!
+//! During an upgrade the two are different releases, so the bytes of [`Request`] and [`Response`] must not change.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
@@ -59,40 +61,15 @@ pub struct Request {
     /// Sandboxes that exist, for GC.
     #[serde(default)]
     pub alive: Vec<Attachment>,
-}
-
-/// A [`Request`] on the wire. An agent of an earlier version ignores the further field.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Call {
-    #[serde(flatten)]
-    pub(crate) request: Request,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) ipv6_host_ports: Vec<Ipv6HostPort>,
+    pub ipv6_host_ports: Vec<Ipv6HostPort>,
 }
 
 /// A host port whose `hostIP` is an IPv6 address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ipv6HostPort {
-    pub(crate) address: Ipv6Addr,
-    pub(crate) port: HostPort,
-}
-
-/// A [`Response`] on the wire. A plugin of an earlier version ignores the further field.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum Reply {
-    Added {
-        #[serde(flatten)]
-        added: Added,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        ipv6: Option<Ipv6Addr>,
-        /// The pod does not have the IPv4 address of `added`.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        ipv6_only: bool,
-    },
-    Done,
-    Failed(CniError),
+pub struct Ipv6HostPort {
+    pub address: Ipv6Addr,
+    pub port: HostPort,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +97,11 @@ pub struct Added {
     pub host_mac: String,
     pub pod_mac: String,
     pub mtu: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Addr>,
+    /// The pod does not have `address`, which only numbers its allocation.
+    #[serde(default, rename = "ipv6_only", skip_serializing_if = "std::ops::Not::not")]
+    pub ipv6_only: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -217,37 +199,30 @@ impl PortMapping {
 
 /// The result of an ADD in the words of the specification.
 pub fn add_result(version: &str, interface: &str, namespace_path: &str, added: &Added) -> Value {
-    let mut address = json!({
-        "address": format!("{}/32", added.address),
-        "gateway": POD_GATEWAY.to_string(),
-        "interface": 1,
-    });
-    if version.starts_with("0.") {
-        address["version"] = json!("4");
+    let ipv4 = (!added.ipv6_only).then(|| ("4", format!("{}/32", added.address), "0.0.0.0/0", POD_GATEWAY.to_string()));
+    let ipv6 = added.ipv6.map(|address| ("6", format!("{address}/128"), "::/0", POD_GATEWAY_IPV6.to_string()));
+
+    let mut ips = Vec::new();
+    let mut routes = Vec::new();
+    for (family, address, everywhere, gateway) in ipv4.into_iter().chain(ipv6) {
+        let mut ip = json!({"address": address, "gateway": gateway, "interface": 1});
+        if version.starts_with("0.") {
+            ip["version"] = json!(family);
+        }
+        ips.push(ip);
+        routes.push(json!({"dst": everywhere, "gw": gateway}));
     }
+
     json!({
         "cniVersion": version,
         "interfaces": [
             {"name": added.host_interface, "mac": added.host_mac},
             {"name": interface, "mac": added.pod_mac, "sandbox": namespace_path},
         ],
-        "ips": [address],
-        "routes": [{"dst": "0.0.0.0/0", "gw": POD_GATEWAY.to_string()}],
+        "ips": ips,
+        "routes": routes,
         "dns": {},
     })
-}
-
-/// Adds a pod's second address to an [`add_result`].
-pub(crate) fn add_ipv6(result: &mut Value, version: &str, address: Ipv6Addr) {
-    let mut ip = json!({"address": format!("{address}/128"), "gateway": POD_GATEWAY_IPV6, "interface": 1});
-    if version.starts_with("0.") {
-        ip["version"] = json!("6");
-    }
-    for (list, entry) in [("ips", ip), ("routes", json!({"dst": "::/0", "gw": POD_GATEWAY_IPV6}))] {
-        if let Some(entries) = result[list].as_array_mut() {
-            entries.push(entry);
-        }
-    }
 }
 
 pub fn error_result(version: &str, error: &CniError) -> Value {
@@ -292,6 +267,46 @@ mod tests {
         assert_eq!((error.code, error.message.as_str()), (7, "portMappings: bad hostPort 70000"));
     }
 
+    /// Decodes `text`, and checks that it encodes to the same bytes.
+    fn round_trip<T: Serialize + serde::de::DeserializeOwned>(text: &str) -> T {
+        let message: T = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&message).unwrap(), text);
+        message
+    }
+
+    #[test]
+    fn requests_have_the_bytes_of_release_0_3_0() {
+        let port = r#"{"host_ip":null,"host_port":8080,"protocol":"tcp","container_port":80}"#;
+        let sandbox = r#""command":"ADD","sandbox":"a","interface":"eth0","namespacePath":"/run/netns/a","pod":"d/p""#;
+
+        let ipv4: Request = round_trip(&format!(r#"{{{sandbox},"hostPorts":[{port}],"alive":[]}}"#));
+        assert_eq!((ipv4.host_ports.len(), ipv4.ipv6_host_ports.len()), (1, 0));
+
+        let ipv6_ports = format!(r#""ipv6HostPorts":[{{"address":"fd00::1","port":{port}}}]"#);
+        let ipv6: Request = round_trip(&format!(r#"{{{sandbox},"hostPorts":[],"alive":[],{ipv6_ports}}}"#));
+        assert_eq!(ipv6.ipv6_host_ports[0].port, ipv4.host_ports[0]);
+    }
+
+    #[test]
+    fn responses_have_the_bytes_of_release_0_3_0() {
+        assert_eq!(round_trip::<Response>(r#""done""#), Response::Done);
+        let failed: Response = round_trip(r#"{"failed":{"code":11,"message":"later","details":""}}"#);
+        assert_eq!(failed, Response::Failed(CniError::new(code::TRY_AGAIN, "later")));
+
+        let link = r#""address":"10.244.1.5","hostInterface":"qpod1","hostMac":"h","podMac":"p","mtu":1400"#;
+        let ipv4 = json!({"address": "10.244.1.5/32", "gateway": "169.254.1.1", "interface": 1});
+        let ipv6 = json!({"address": "fd00::5/128", "gateway": "fe80::1", "interface": 1});
+        for (more, ips) in [
+            ("", json!([ipv4])),
+            (r#","ipv6":"fd00::5""#, json!([ipv4, ipv6])),
+            (r#","ipv6":"fd00::5","ipv6_only":true"#, json!([ipv6])),
+        ] {
+            let response: Response = round_trip(&format!(r#"{{"added":{{{link}{more}}}}}"#));
+            let Response::Added(added) = response else { panic!("{response:?}") };
+            assert_eq!(add_result("1.0.0", "eth0", "/run/netns/a", &added)["ips"], ips);
+        }
+    }
+
     #[test]
     fn old_versions_name_the_family_of_an_address() {
         let added = Added {
@@ -300,6 +315,8 @@ mod tests {
             host_mac: "ee:ee:ee:ee:ee:ee".into(),
             pod_mac: "0a:58:0a:f4:01:05".into(),
             mtu: None,
+            ipv6: None,
+            ipv6_only: false,
         };
         let old = add_result("0.4.0", "eth0", "/run/netns/x", &added);
         assert_eq!(old["ips"][0]["version"], "4");

@@ -12,7 +12,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
 use super::pods::PodNetwork;
-use crate::cni::protocol::{Call, CniError, Command, MAX_REQUEST_BYTES, Reply, code};
+use crate::cni::protocol::{CniError, Command, MAX_REQUEST_BYTES, Request, Response, code};
 
 /// Calls worked on at the same time; further ones wait in the socket's backlog.
 pub const MAX_CONCURRENT_CALLS: usize = 32;
@@ -74,9 +74,9 @@ pub async fn serve(listener: UnixListener, pods: Arc<PodNetwork>, clock: Clock, 
 async fn answer(mut stream: UnixStream, pods: &PodNetwork, clock: &Clock) {
     let outcome = clock.timeout(CALL_DEADLINE, handle(&mut stream, pods)).await;
     let response = outcome.unwrap_or_else(|elapsed| {
-        Reply::Failed(CniError::new(code::TRY_AGAIN, format!("the node's network is not ready: {elapsed}")))
+        Response::Failed(CniError::new(code::TRY_AGAIN, format!("the node's network is not ready: {elapsed}")))
     });
-    if let Reply::Failed(error) = &response {
+    if let Response::Failed(error) = &response {
         tracing::warn!(%error, "CNI call failed");
     }
     let body = serde_json::to_vec(&response).unwrap_or_default();
@@ -85,14 +85,14 @@ async fn answer(mut stream: UnixStream, pods: &PodNetwork, clock: &Clock) {
     }
 }
 
-async fn handle(stream: &mut UnixStream, pods: &PodNetwork) -> Reply {
+async fn handle(stream: &mut UnixStream, pods: &PodNetwork) -> Response {
     match read(stream).await {
-        Ok(call) => run(call, pods).await.unwrap_or_else(Reply::Failed),
-        Err(error) => Reply::Failed(error),
+        Ok(request) => run(request, pods).await.unwrap_or_else(Response::Failed),
+        Err(error) => Response::Failed(error),
     }
 }
 
-async fn read(stream: &mut UnixStream) -> Result<Call, CniError> {
+async fn read(stream: &mut UnixStream) -> Result<Request, CniError> {
     let mut body = Vec::new();
     let read = stream.take(MAX_REQUEST_BYTES + 1).read_to_end(&mut body).await;
     read.map_err(|error| CniError::new(code::IO, format!("the request cannot be read: {error}")))?;
@@ -103,15 +103,12 @@ async fn read(stream: &mut UnixStream) -> Result<Call, CniError> {
         .map_err(|error| CniError::new(code::DECODE, format!("the request is not readable: {error}")))
 }
 
-async fn run(Call { request, ipv6_host_ports }: Call, pods: &PodNetwork) -> Result<Reply, CniError> {
+async fn run(request: Request, pods: &PodNetwork) -> Result<Response, CniError> {
     match request.command {
-        Command::Add => {
-            let (added, ipv6) = pods.connect(request, ipv6_host_ports).await?;
-            Ok(Reply::Added { added, ipv6, ipv6_only: !pods.has_ipv4 })
-        }
-        Command::Del => pods.delete(&request.sandbox, &request.interface).await.map(|()| Reply::Done),
-        Command::Check => pods.check(&request.sandbox, &request.interface).await.map(|()| Reply::Done),
-        Command::Status => pods.status().await.map(|()| Reply::Done),
-        Command::Gc => pods.collect(&request.alive).await.map(|()| Reply::Done),
+        Command::Add => pods.add(request).await.map(Response::Added),
+        Command::Del => pods.delete(&request.sandbox, &request.interface).await.map(|()| Response::Done),
+        Command::Check => pods.check(&request.sandbox, &request.interface).await.map(|()| Response::Done),
+        Command::Status => pods.status().await.map(|()| Response::Done),
+        Command::Gc => pods.collect(&request.alive).await.map(|()| Response::Done),
     }
 }

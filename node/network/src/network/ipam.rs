@@ -219,16 +219,7 @@ impl Ipam {
     }
 
     /// Give the sandbox's interface an address; the same one when it asks again. `wanted.address` is ignored.
-    pub fn allocate(&mut self, wanted: Allocation) -> Result<Allocation, IpamError> {
-        self.allocate_with(wanted, Vec::new())
-    }
-
-    /// The same, with the host ports of IPv6 addresses.
-    pub(super) fn allocate_with(
-        &mut self,
-        wanted: Allocation,
-        host_ports: Vec<Ipv6HostPort>,
-    ) -> Result<Allocation, IpamError> {
+    pub fn allocate(&mut self, wanted: Allocation, ipv6_ports: Vec<Ipv6HostPort>) -> Result<Allocation, IpamError> {
         let address = match self.find(&wanted.sandbox, &wanted.interface) {
             Some(found) => found.address,
             None => self.free_address()?,
@@ -236,7 +227,7 @@ impl Ipam {
         let ipv6 = self.range.zip(self.ipv6_range).map(|(ipv4, ipv6)| {
             let position = address.to_bits() & ipv4.hostmask().to_bits();
             let address = Ipv6Addr::from_bits(ipv6.network().to_bits() | u128::from(position));
-            Ipv6Allocation { address, host_ports }
+            Ipv6Allocation { address, host_ports: ipv6_ports }
         });
         let stored = Stored { allocation: Allocation { address, ..wanted }, ipv6 };
         write(&self.path(address), &stored)?;
@@ -319,31 +310,35 @@ mod tests {
     #[test]
     fn the_same_sandbox_gets_the_same_address_also_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let first = ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", dir.path())).unwrap();
+        let first = ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", dir.path()), Vec::new()).unwrap();
         assert_eq!(first.address, Ipv4Addr::new(10, 244, 1, 2));
         let mut ipam = ranged(dir.path(), "10.244.1.0/24");
-        assert_eq!(ipam.allocate(ask("a", dir.path())).unwrap(), first);
-        assert_ne!(ipam.allocate(ask("b", dir.path())).unwrap().address, first.address);
+        assert_eq!(ipam.allocate(ask("a", dir.path()), Vec::new()).unwrap(), first);
+        assert_ne!(ipam.allocate(ask("b", dir.path()), Vec::new()).unwrap().address, first.address);
     }
 
     #[test]
     fn only_pods_that_start_on_a_dual_stack_node_have_ipv6_and_they_keep_it_over_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let mut ipam = ranged(dir.path(), "10.244.1.0/24");
-        let old = ipam.allocate(ask("a", dir.path())).unwrap();
+        let old = ipam.allocate(ask("a", dir.path()), Vec::new()).unwrap();
         ipam.set_ipv6_range("fd00:0:0:1::/64".parse().unwrap());
-        let new = ipam.allocate(ask("b", dir.path())).unwrap();
+        let new = ipam.allocate(ask("b", dir.path()), Vec::new()).unwrap();
         let ipam = Ipam::open(dir.path()).unwrap();
         assert_eq!((ipam.ipv6_of(&old), ipam.ipv6_of(&new)), (None, "fd00:0:0:1::3".parse().ok()));
         let file = std::fs::read(dir.path().join("10.244.1.3")).unwrap();
-        assert_eq!(serde_json::from_slice::<Allocation>(&file).unwrap(), new, "earlier versions read it");
+        let namespace = dir.path().display();
+        let bytes_of_0_3_0 = format!(
+            r#"{{"address":"10.244.1.3","sandbox":"b","interface":"eth0","namespacePath":"{namespace}","pod":"default/b","hostPorts":[],"ipv6":{{"address":"fd00:0:0:1::3","hostPorts":[]}}}}"#
+        );
+        assert_eq!(String::from_utf8(file).unwrap(), bytes_of_0_3_0);
     }
 
     #[test]
     fn a_pod_counts_as_connected_between_its_changes_and_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let mut ipam = ranged(dir.path(), "10.244.1.0/24");
-        let pod = ipam.allocate(ask("a", dir.path())).unwrap();
+        let pod = ipam.allocate(ask("a", dir.path()), Vec::new()).unwrap();
         ipam.begin_change("a", "eth0");
         assert_eq!(ipam.connected().count(), 0);
         ipam.set_connected(pod.address);
@@ -357,14 +352,14 @@ mod tests {
         let mut ipam = ranged(dir.path(), "10.0.0.0/29");
         let mut given: Vec<u8> = Vec::new();
         for sandbox in ["a", "b", "c", "d", "e"] {
-            given.push(ipam.allocate(ask(sandbox, dir.path())).unwrap().address.octets()[3]);
+            given.push(ipam.allocate(ask(sandbox, dir.path()), Vec::new()).unwrap().address.octets()[3]);
         }
         assert_eq!(given, [2, 3, 4, 5, 6]);
-        assert!(matches!(ipam.allocate(ask("f", dir.path())), Err(IpamError::Exhausted(5))));
+        assert!(matches!(ipam.allocate(ask("f", dir.path()), Vec::new()), Err(IpamError::Exhausted(5))));
         ipam.free("d", "eth0").unwrap();
         ipam.free("b", "eth0").unwrap();
-        assert_eq!(ipam.allocate(ask("f", dir.path())).unwrap().address.octets()[3], 3);
-        assert_eq!(ipam.allocate(ask("g", dir.path())).unwrap().address.octets()[3], 5);
+        assert_eq!(ipam.allocate(ask("f", dir.path()), Vec::new()).unwrap().address.octets()[3], 3);
+        assert_eq!(ipam.allocate(ask("g", dir.path()), Vec::new()).unwrap().address.octets()[3], 5);
         assert_eq!(ipam.free("nobody", "eth0").unwrap(), None);
     }
 
@@ -372,14 +367,14 @@ mod tests {
     fn what_lost_its_namespace_is_freed_at_the_start() {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("no-such-namespace");
-        ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", &gone)).unwrap();
+        ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", &gone), Vec::new()).unwrap();
         assert_eq!(Ipam::open(dir.path()).unwrap().allocations().count(), 0);
     }
 
     #[test]
     fn a_damaged_file_reserves_its_address_while_a_pod_may_have_it() {
         let dir = tempfile::tempdir().unwrap();
-        ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", dir.path())).unwrap();
+        ranged(dir.path(), "10.244.1.0/24").allocate(ask("a", dir.path()), Vec::new()).unwrap();
         std::fs::write(dir.path().join("10.244.1.3"), "").unwrap();
         std::fs::write(dir.path().join("10.244.1.4"), "{\"address\":").unwrap();
 
@@ -387,18 +382,18 @@ mod tests {
         let interfaces = ["a", "unknown"].map(|sandbox| crate::network::link::host_name(sandbox, "eth0"));
         ipam.free_damaged(&interfaces).unwrap();
         assert_eq!(ipam.allocations().count(), 1);
-        assert_eq!(ipam.allocate(ask("b", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 5));
+        assert_eq!(ipam.allocate(ask("b", dir.path()), Vec::new()).unwrap().address, Ipv4Addr::new(10, 244, 1, 5));
 
         let mut ipam = ranged(dir.path(), "10.244.1.0/24");
         ipam.free_damaged(&interfaces[..1]).unwrap();
         assert!(!dir.path().join("10.244.1.3").exists() && !dir.path().join("10.244.1.4").exists());
-        assert_eq!(ipam.allocate(ask("c", dir.path())).unwrap().address, Ipv4Addr::new(10, 244, 1, 3));
+        assert_eq!(ipam.allocate(ask("c", dir.path()), Vec::new()).unwrap().address, Ipv4Addr::new(10, 244, 1, 3));
     }
 
     #[test]
     fn no_address_before_the_range_is_known() {
         let dir = tempfile::tempdir().unwrap();
         let mut ipam = Ipam::open(dir.path()).unwrap();
-        assert!(matches!(ipam.allocate(ask("a", dir.path())), Err(IpamError::NoRange)));
+        assert!(matches!(ipam.allocate(ask("a", dir.path()), Vec::new()), Err(IpamError::NoRange)));
     }
 }

@@ -1,7 +1,7 @@
 //! Connects sandboxes: address, cable and host ports of one pod after the other.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use tokio::sync::Mutex;
@@ -11,7 +11,7 @@ use super::enforcer::{self, Enforcer};
 use super::ipam::{Allocation, Ipam, IpamError};
 use super::ipv6;
 use super::link::{self, HOST_MAC, PodLink};
-use crate::cni::protocol::{Added, Attachment, CniError, Ipv6HostPort, Request, code};
+use crate::cni::protocol::{Added, Attachment, CniError, Request, code};
 use crate::netlink;
 use crate::proxy::planner::PublishedPort;
 
@@ -28,12 +28,7 @@ pub struct PodNetwork {
 }
 
 impl PodNetwork {
-    /// Also returns the pod's IPv6 address.
-    pub(super) async fn connect(
-        &self,
-        request: Request,
-        ipv6_ports: Vec<Ipv6HostPort>,
-    ) -> Result<(Added, Option<Ipv6Addr>), CniError> {
+    pub async fn add(&self, request: Request) -> Result<Added, CniError> {
         let path = request
             .namespace_path
             .ok_or_else(|| CniError::new(code::INVALID_ENVIRONMENT, "the network namespace is not named"))?;
@@ -47,7 +42,7 @@ impl PodNetwork {
             host_ports: request.host_ports,
         };
         let allocate = move |ipam: &mut Ipam| {
-            let allocation = ipam.allocate_with(wanted, ipv6_ports)?;
+            let allocation = ipam.allocate(wanted, request.ipv6_host_ports)?;
             ipam.begin_change(&allocation.sandbox, &allocation.interface);
             Ok((
                 ipam.ipv6_of(&allocation),
@@ -88,14 +83,15 @@ impl PodNetwork {
             tracing::warn!(pod = %allocation.pod, %error, "host ports cannot be reached on loopback");
         }
         tracing::debug!(pod = %allocation.pod, address = %allocation.address, link = %link.host_name, "pod connected");
-        let added = Added {
+        Ok(Added {
             address: allocation.address,
             host_interface: link.host_name,
             host_mac: mac_text(HOST_MAC),
             pod_mac: mac_text(link::pod_mac(allocation.address)),
             mtu: self.mtu,
-        };
-        Ok((added, ipv6))
+            ipv6,
+            ipv6_only: !self.has_ipv4,
+        })
     }
 
     pub async fn delete(&self, sandbox: &str, interface: &str) -> Result<(), CniError> {
