@@ -42,6 +42,8 @@ pub struct Config {
     /// `host:port` of the members that are known at the start.
     pub members: Vec<String>,
     pub probe: Probe,
+    /// Members are probed only while a client is connected, and for a minute after it.
+    pub probes_on_demand: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -74,24 +76,6 @@ pub struct MemberState {
 
 /// Start to listen; everything runs in `scope`.
 pub fn start<'a>(config: Config, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<Handle, BalancerError>> {
-    start_with(config, 1, env, scope)
-}
-
-/// As [`start`], but members are probed only while a client is connected, and for a minute after it.
-pub fn start_on_demand<'a>(
-    config: Config,
-    env: &'a Env,
-    scope: &'a Scope,
-) -> BoxFuture<'a, Result<Handle, BalancerError>> {
-    start_with(config, 0, env, scope)
-}
-
-fn start_with<'a>(
-    config: Config,
-    demand: usize,
-    env: &'a Env,
-    scope: &'a Scope,
-) -> BoxFuture<'a, Result<Handle, BalancerError>> {
     Box::pin(async move {
         if config.members.is_empty() {
             return Err(BalancerError::NoMember);
@@ -103,7 +87,7 @@ fn start_with<'a>(
             pool: Arc::default(),
             scope: scope.clone(),
             probe: config.probe,
-            demand: watch::Sender::new(demand),
+            demand: watch::Sender::new(usize::from(!config.probes_on_demand)),
             env: env.clone(),
         };
         let started = handle.pool.lock().configure(&config.members);
@@ -111,16 +95,6 @@ fn start_with<'a>(
         let accepting = handle.clone();
         scope.spawn_lasting("balancer", async move { accept(listener, accepting, MAX_CONNECTIONS).await });
         Ok(handle)
-    })
-}
-
-/// Run until the scope is cancelled.
-pub fn run<'a>(config: Config, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<(), BalancerError>> {
-    Box::pin(async move {
-        let handle = start(config, env, scope).await?;
-        tracing::info!(address = %handle.address(), "balancing");
-        scope.cancelled().await;
-        Ok(())
     })
 }
 

@@ -247,7 +247,7 @@ impl Registration {
                 self.log_missing_taints(&known);
                 api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await
             }
-            // Members of all releases use these words for a range that is not the node's own.
+            // Members use these words for a range that is not the node's own.
             Err(kube::Error::Api(status)) if status.code == 403 && status.message.contains("pod CIDR") => {
                 self.config.registration.range_refused.notify_one();
                 Err(kube::Error::Api(status))

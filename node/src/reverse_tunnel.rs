@@ -163,9 +163,7 @@ impl ReverseTunnel {
             let response = sender.send_request(request).await?;
             match response.status() {
                 StatusCode::SWITCHING_PROTOCOLS => Ok::<_, BoxError>(hyper::upgrade::on(response).await?),
-                StatusCode::FORBIDDEN => {
-                    Err("forbidden: upgrade a member of 0.2.0, or join a deleted node again".into())
-                }
+                StatusCode::FORBIDDEN => Err("forbidden: join a deleted node again".into()),
                 code => Err(code.to_string().into()),
             }
         };

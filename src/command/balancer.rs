@@ -21,7 +21,8 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
         logging::follow_signals(levels, &flags.log_level)?;
         let (env, scope) = (Env::real(), Scope::root("balancer"));
         let probe = Probe::ready(quorate_apiserver::pki::tls::unverified_client()?);
-        let config = balancer::Config { listen: flags.listen, members: members.clone(), probe };
+        let config =
+            balancer::Config { listen: flags.listen, members: members.clone(), probe, probes_on_demand: false };
         let credentials = match &flags.kubeconfig {
             Some(path) => Some(command::token::configure(Some(path)).await?),
             None => failover::inherited_credentials().await?,

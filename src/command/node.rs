@@ -84,9 +84,13 @@ async fn start(
 ) -> anyhow::Result<impl Future<Output = anyhow::Error> + use<>> {
     default_paths::create_private_dir(&joining.directory)?;
     let membership = node_agent::join(&joining, env).await?;
-    let balancer =
-        balancer::Config { listen: flags.balancer_listen, members: joining.members.clone(), probe: membership.probe() };
-    let balancer = balancer::start_on_demand(balancer, env, way).await?;
+    let balancer = balancer::Config {
+        listen: flags.balancer_listen,
+        members: joining.members.clone(),
+        probe: membership.probe(),
+        probes_on_demand: true,
+    };
+    let balancer = balancer::start(balancer, env, way).await?;
     let client = membership.connect(&balancer, env, way);
     let tunnel = ReverseTunnel::new(&membership, &balancer, flags.reverse_tunnel);
     membership.follow_members(balancer, client.clone(), env, way);

@@ -1,4 +1,4 @@
-"""Members reach a node behind NAT through its reverse tunnel: nat.py QUORATE IMAGES [QUORATE-0.2.0] (as root)"""
+"""Members reach a node behind NAT through its reverse tunnel: nat.py QUORATE IMAGES (as root)"""
 
 import contextlib
 import json
@@ -128,26 +128,15 @@ def a_deleted_node_loses_its_tunnel(node: Machine) -> None:
     eventually("a revoked node gets no new tunnel", lambda: "join a deleted node again" in log(node)[before:])
 
 
-def upgrade(members: list[Member], node: Machine) -> None:
-    eventually("the node reports the old members", lambda: "upgrade a member of 0.2.0" in log(node))
-    for member in members:
-        member.stop(signal.SIGTERM)
-        member.program = node.program
-        member.serve_api()
-        await_logs(f"{member.name} reaches the node once it is upgraded", [member])
-
-
-def main(programs: list[str]) -> None:
-    members = start_members(programs[-1])
-    router, node = behind_nat(programs[0])
-    token = run(programs[0], "token", "create").strip()
-    Machine(6, programs[0]).spawn("node", "--name=direct", "--data-dir=direct", "--runtime=simulated", f"--join={API}", f"--token={token}")
+def main(program: str) -> None:
+    members = start_members(program)
+    router, node = behind_nat(program)
+    token = run(program, "token", "create").strip()
+    Machine(6, program).spawn("node", "--name=direct", "--data-dir=direct", "--runtime=simulated", f"--join={API}", f"--token={token}")
     node.start()
     overrides = json.dumps({"spec": {"nodeName": node.name}})
     kubectl("run", "web", "--image=busybox:1", f"--overrides={overrides}", "--command", "--", "sh", "-c", r"printf '%4000d\n' $(seq 300); exec httpd -f -p 8000 -h /etc")
 
-    if len(programs) > 1:
-        upgrade(members, node)
     await_logs("every member reaches the node", members)
     for member in members:
         streams_work(member)
@@ -162,4 +151,4 @@ def main(programs: list[str]) -> None:
 
 if __name__ == "__main__":
     with lan() as (_, given):
-        main(given)
+        main(given[0])

@@ -21,9 +21,8 @@ const PAUSE_JITTER: f64 = 0.2;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Answer {
-    members: Vec<String>,
-    /// Also those that are down. Older members do not send it.
-    known: Option<Vec<String>>,
+    /// All members, also those that are down.
+    known: Vec<String>,
     leader: Option<String>,
     ready: bool,
     quorum: bool,
@@ -33,7 +32,7 @@ impl Answer {
     /// The list, unless the member that made it is cut off from the others.
     fn trusted(self) -> Option<Vec<String>> {
         let knows = self.leader.is_some() && self.ready && self.quorum;
-        knows.then_some(self.known.unwrap_or(self.members))
+        knows.then_some(self.known)
     }
 }
 
@@ -101,7 +100,7 @@ mod tests {
     #[test]
     fn a_list_counts_when_its_maker_has_a_quorum() {
         let trusted = |answer: serde_json::Value| serde_json::from_value::<Answer>(answer).unwrap().trusted();
-        let whole = serde_json::json!({"members": ["a:1", "b:1"], "leader": "a", "ready": true, "quorum": true});
+        let whole = serde_json::json!({"known": ["a:1", "b:1"], "leader": "a", "ready": true, "quorum": true});
         assert_eq!(trusted(whole.clone()), Some(vec!["a:1".to_owned(), "b:1".to_owned()]));
         for (field, doubt) in [("leader", serde_json::Value::Null), ("ready", false.into()), ("quorum", false.into())] {
             let mut answer = whole.clone();
@@ -109,9 +108,8 @@ mod tests {
             assert_eq!(trusted(answer), None, "{field}");
         }
         let mut one_down = whole.clone();
-        one_down["known"] = serde_json::json!(["a:1", "b:1", "c:1"]);
-        assert_eq!(trusted(one_down).unwrap(), ["a:1", "b:1", "c:1"]);
-        assert_eq!(trusted(serde_json::json!({"members": ["a:1"]})), None, "an older member does not say");
+        one_down["members"] = serde_json::json!(["a:1"]);
+        assert_eq!(trusted(one_down).unwrap(), ["a:1", "b:1"]);
     }
 
     #[test]

@@ -56,7 +56,13 @@ fn any() -> SocketAddr {
 
 async fn balancer(members: &[&Member], scope: &Scope) -> Handle {
     let members = members.iter().map(|member| member.address.to_string()).collect();
-    balancer::start(Config { listen: any(), members, probe: Probe::Connect }, &Env::real(), scope).await.unwrap()
+    balancer::start(
+        Config { listen: any(), members, probe: Probe::Connect, probes_on_demand: false },
+        &Env::real(),
+        scope,
+    )
+    .await
+    .unwrap()
 }
 
 async fn connect(handle: &Handle) -> (TcpStream, String) {
@@ -164,7 +170,12 @@ async fn what_one_cut_off_member_believes_takes_no_configured_member_away() {
 async fn a_member_that_is_not_ready_is_passed_over_until_it_is() {
     let scope = Scope::root("test");
     let member = FakeMember::start().await;
-    let config = Config { listen: any(), members: vec![member.address()], probe: Probe::ready(member.trust()) };
+    let config = Config {
+        listen: any(),
+        members: vec![member.address()],
+        probe: Probe::ready(member.trust()),
+        probes_on_demand: false,
+    };
     let handle = balancer::start(config, &Env::real(), &scope).await.unwrap();
     for ready in [false, true, false] {
         member.set_ready(ready);

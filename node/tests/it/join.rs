@@ -207,7 +207,7 @@ async fn a_running_node_gets_new_certificates_and_uses_them() {
 /// A balancer that follows a cluster whose only member is `listed`.
 async fn balanced(membership: &Membership, configured: &str, listed: &str, scope: &Scope) -> balancer::Handle {
     let (listen, members) = ("127.0.0.1:0".parse().unwrap(), vec![configured.to_owned()]);
-    let config = balancer::Config { listen, members, probe: Probe::Connect };
+    let config = balancer::Config { listen, members, probe: Probe::Connect, probes_on_demand: false };
     let handle = balancer::start(config, &Env::real(), scope).await.unwrap();
     let answer = serde_json::json!({"members": [], "known": [listed], "leader": "m", "ready": true, "quorum": true});
     let api = axum::Router::new().fallback(move || std::future::ready(answer.to_string()));

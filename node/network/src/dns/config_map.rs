@@ -22,7 +22,7 @@ const FILE: &str = "dns-config.json";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INITIAL: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Members of an earlier release and upstream API servers refuse for as long as they run.
+/// Upstream API servers refuse for as long as they run.
 const FORBIDDEN_RETRY_MAX: Duration = Duration::from_mins(5);
 
 /// Publishes each version of the ConfigMap, and an empty one while it does not exist.
@@ -67,7 +67,7 @@ pub(super) async fn follow(client: kube::Client, latest: watch::Sender<ConfigMap
     }
 }
 
-/// A refusal is expected during an upgrade, and the reflector would log a warning for each.
+/// A refusal is expected from an upstream API server, and the reflector would log a warning for each.
 async fn await_permission(api: &kube::Api<ConfigMap>, env: &Env) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let mut forbidden_backoff = None;

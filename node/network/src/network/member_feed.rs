@@ -22,7 +22,8 @@ use super::watch::{self, Object};
 
 pub const NETWORK: &str = "/apis/network.quorate.io/v1/networkfeed";
 pub(super) const PEERS: &str = "/apis/network.quorate.io/v1/peerfeed";
-/// A node that uses plain watches asks for the feed again after this plus up to as much again: members get upgraded.
+/// A node that uses plain watches asks for the feed again after this plus up to as much again: a member may have
+/// refused it only for a while.
 const ASK_AGAIN: Duration = Duration::from_mins(5);
 
 /// A source's name in the feed, and the path of its plain watch.
