@@ -243,8 +243,8 @@ mod tests {
         assert!(of_b(|b| b.disk = Some([9 << 30, 1 << 40])).starts_with("member b has 9663 MB"));
         assert!(of_b(|b| b.skew_ms = -61_000).starts_with("the clock of member b is 61 s behind that of a"));
         assert!(of_b(|b| b.settings.extend([("hub".into(), "true".into())])).contains(r#""false" on a; "true" on b"#));
-        let old = of_b(|b| b.version = "0".to_owned());
-        assert_eq!(old, r#"the members' versions differ: "1" on a; "0" on b; finish the upgrade, or go back"#);
+        let differing = of_b(|b| b.version = "2".to_owned());
+        assert_eq!(differing, r#"the members' versions differ: "1" on a; "2" on b; finish the upgrade, or go back"#);
     }
 
     #[test]
