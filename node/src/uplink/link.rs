@@ -65,7 +65,7 @@ pub(super) struct Link {
 /// The answer to a probe.
 pub(super) struct Health {
     pub(super) finding: Finding,
-    /// Released members ask for none.
+    /// An upstream API server asks for none.
     pub(super) pause: Option<Duration>,
     pub(super) members_digest: Option<HeaderValue>,
 }
