@@ -24,7 +24,7 @@ STORE_SEEDS = 200
 CONTROL_PLANE_SEEDS = 10
 #: How the names of the longest steps begin. Among steps that tolerate the same company they start first, in this order.
 LONGEST = (
-    "chaos-short",
+    "store-faults-short",
     "scenarios-short",
     "cluster --apart",
     "src it",
@@ -125,7 +125,7 @@ def script_steps(programs: Path) -> list[Step]:
     python = ["python3", "-B"]
     zones = [str(programs / "quorate-cluster"), "--nodes", "3", "--zones-apart", "20", "--member-flags=--zone-failover", "--"]
     return [
-        as_root("chaos-short", PAIRED, programs / "quorate-rigs", "run", "--minutes", "0.75"),
+        as_root("store-faults-short", PAIRED, programs / "quorate-rigs", "run", "--minutes", "0.75"),
         as_root("scenarios-short", PAIRED, *python, "tests/chaos/short.py", programs),
         as_root("operator-short", PATIENT, *python, "tests/chaos/operators.py", programs, "local_webhook"),
         as_root("zone-loss", WATCHFUL, *zones, *python, "tests/zone_loss.py", programs / "quorate"),

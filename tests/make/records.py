@@ -37,6 +37,7 @@ class Tier:
     make: str
     estimate: int
     shows: str
+    usage: str = ""
     optional: bool = False
     #: Oldest first.
     attempts: list[Attempt] = field(default_factory=list)

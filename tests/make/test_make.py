@@ -1,4 +1,4 @@
-"""Tests of verify.py, on fake tiers."""
+"""Tests of verify.py and list_tiers.py, on fake tiers."""
 
 import os
 import re
@@ -8,8 +8,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import list_tiers
 import verify
-from records import read_tiers
+from records import Tier, read_tiers
 
 MAKEFILE = """
 good last test extra:
@@ -123,6 +124,7 @@ class Verify(unittest.TestCase):
         (self.home / "fixed").touch()
         self.assertEqual(self.verify("good bad extra", TIERS="good bad"), (0, ["bad1"]))
         self.assertEqual(self.verify("good bad extra", TIERS="bad", AGAIN="1"), (0, ["bad"]))
+        self.assertEqual(self.verify("good bad extra", TIERS="all", AGAIN="1"), (0, ["good", "bad", "extra"]))
         self.assertEqual(self.verify("good bad extra", TIERS="god"), (1, []))
         self.assertEqual(self.done.stderr, "verify: unknown tier 'god'; the tiers are: good bad extra\n")
 
@@ -171,14 +173,29 @@ class Tiers(unittest.TestCase):
         self.assertLessEqual(sum(tier.estimate for tier in self.tiers if not tier.optional), 9 * 60)
         self.assertEqual([tier.name for tier in self.tiers if tier.estimate > 100], [])
 
-    def test_every_tier_is_a_target_and_every_slow_target_is_a_tier(self) -> None:
-        makefile = (Path(__file__).parents[2] / "Makefile").read_text().replace("\\\n", " ")
-        targets = set(re.findall(r"^([a-z0-9-]+):.*## ", makefile, re.MULTILINE))
-        slow = " ".join(re.findall(r"^(?:SLOW|PEER)_TIERS = (.*)", makefile, re.MULTILINE)).split()
+    def test_the_tiers_are_the_targets_of_tiers_mk_and_make_test(self) -> None:
+        recipes = Path(__file__).with_name("tiers.mk").read_text()
+        targets = set(re.findall(r"^([a-z0-9-]+):", recipes, re.MULTILINE))
+        self.assertEqual({tier.name for tier in self.tiers}, targets | {"test"})
+        self.assertEqual([tier.name for tier in self.tiers if tier.make.split()[0] != tier.name], [])
 
-        used = {tier.make.split()[0] for tier in self.tiers}
-        self.assertEqual(used - targets, set())
-        self.assertEqual(set(slow) - used, {"$(PEER_TIERS)"})
+    def test_every_record_is_of_a_tier(self) -> None:
+        recorded = {file.stem for file in Path(__file__).with_name("records").iterdir()}
+        self.assertEqual(recorded - {tier.name for tier in self.tiers}, set())
+
+    def test_the_list_groups_the_tiers_and_gives_their_usage(self) -> None:
+        tiers = [Tier("long", "long", 30, "It lasts", "HOURS=N", optional=True), Tier("b", "b N=1", 5, "[It](it.md) works"), Tier("a", "a", 1, "A")]
+        expected = [
+            "",
+            "In the pass of `make verify`",
+            "  a       1  A",
+            "  b       5  It works",
+            "",
+            "Outside the pass",
+            "  long   30  It lasts",
+            "             (HOURS=N)",
+        ]
+        self.assertEqual(list(list_tiers.lines(tiers)), expected)
 
 
 if __name__ == "__main__":

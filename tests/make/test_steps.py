@@ -93,7 +93,7 @@ class Planning(unittest.TestCase):
 
     def test_without_root_the_steps_that_need_it_are_left_out(self) -> None:
         plan = self.plan(root=False)
-        self.assertEqual(plan.left_out, ["chaos-short", "scenarios-short", "operator-short", "zone-loss", "backup-short", "network-short"])
+        self.assertEqual(plan.left_out, ["store-faults-short", "scenarios-short", "operator-short", "zone-loss", "backup-short", "network-short"])
         self.assertEqual({step.name for step in self.plan().steps} - {step.name for step in plan.steps}, set(plan.left_out))
 
 

@@ -4,7 +4,7 @@
 
 A result counts for the same version on every later commit. So a run resumes after an interruption, and after a fix it repeats
 only the tiers that failed, and `test`. TIERS='A B' in the environment runs only these, failed ones also without a fix;
-AGAIN=1 repeats the passed ones too. The exit status is 0 if all selected tiers passed.
+TIERS=all includes the optional ones; AGAIN=1 repeats the passed ones too. The exit status is 0 if all selected tiers passed.
 """
 
 import os
@@ -122,6 +122,8 @@ def print_table(tiers: Sequence[Tier], folder: Path) -> None:
 def main(tiers: Sequence[Tier]) -> int:
     by_name = {tier.name: tier for tier in tiers}
     named = list(dict.fromkeys(os.environ.get("TIERS", "").replace(",", " ").split()))
+    if named == ["all"]:
+        named = list(by_name)
     if unknown := [name for name in named if name not in by_name]:
         sys.exit(f"verify: unknown tier {unknown[0]!r}; the tiers are: {' '.join(by_name)}")
     if not (commit := clean_commit()):

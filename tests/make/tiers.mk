@@ -1,0 +1,234 @@
+# The recipes of the tiers. tiers.toml lists them, with what each shows and the variables that it takes.
+
+TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
+IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+
+tools: setup
+	$(call cargo,build) --release $(PROFILED) --workspace --bins --examples
+
+# Long tests
+
+cluster-tests-long: root programs
+	$(TEST) --test cluster
+	$(TEST) --test cluster --test api_clients -- --include-ignored --long
+	$(ZONE_LOSS) --long
+
+simulation-long: rigs
+	$(BUILT)/quorate-rigs simulate --seeds $(or $(SEEDS),2000)
+
+simulation-control-plane-long: rigs
+	$(BUILT)/quorate-rigs control-plane simulate --seeds $(or $(SEEDS),2000)
+
+# The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
+seeded-bugs: setup
+	$(call cargo,test) --release $(PROFILED) $(FEATURES) -p quorate-rigs --features quorate-rigs/seeded-bugs --test seeded_bugs
+
+store-faults-long: root build rigs
+	$(BUILT)/quorate-rigs run --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),60)) --seed $(or $(SEED),$$RANDOM)
+
+ROBUSTNESS = $(QUICK)/quorate-rigs robustness --seed $(or $(SEED),$$RANDOM) --jobs $(or $(JOBS),1)
+# Members with the seeded bug $(1) must fail the check $(2).
+rejects = QUORATE_BIN=$(abspath $(QUICK))/examples/seeded_member QUORATE_SEEDED_BUG=$(1) $(ROBUSTNESS) --faults Isolate,Delay --expect-failure $(2)
+robustness: root programs
+	peers=$$(tests/peers/build etcd) && $(ROBUSTNESS) --runs 3 --etcd "$$peers/etcd"
+	$(call cargo,build) $(FEATURES) -p quorate-raft-store-server --features quorate-raft-store/seeded-bugs --example seeded_member
+	$(call rejects,StaleRead,linearization)
+	$(call rejects,DroppedEvent,watch)
+	$(ROBUSTNESS) --runs $(or $(RUNS),50)
+
+scenarios-examples: root build
+	images/build $(IMAGES) pause probe busybox nginx redis
+	mkdir -p $(TARGET)/scenarios
+	for name in leader-loss half-broken-leader split-brain node-loss zone-loss cluster-loss redis power-cut; do \
+	  $(BUILT)/quorate-chaos scenario examples/chaos/$$name.yaml --report $(TARGET)/scenarios/$$name.html || exit; \
+	done
+	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \
+	  --binary $(or $(UPGRADE_FROM),$(BUILT)/quorate) --upgrade-to $(BUILT)/quorate
+
+zone-survival: root build
+	images/build $(IMAGES) patroni traefik
+	mkdir -p $(TARGET)/scenarios
+	$(BUILT)/quorate-chaos scenario examples/chaos/$@.yaml --report $(TARGET)/scenarios/$@.html
+
+power-cuts: root programs
+	python3 -B tests/chaos/power.py $(QUICK)
+
+scenarios-long: root programs
+	python3 -B tests/chaos/long.py $(QUICK)
+	python3 -B tests/chaos/holding.py $(QUICK)
+	python3 -B tests/chaos/up.py $(QUICK)
+	unshare --net python3 -B tests/chaos/rehearsal.py $(QUICK)
+	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
+
+scenarios-operators: root build
+	python3 -B tests/chaos/operators.py $(BUILT)
+
+federation-long: root build
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --long $(FILTER)
+
+fuzz: setup
+	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
+
+deny:
+	deny=$$(tests/lint/tool cargo-deny) && "$$deny" check bans licenses sources
+	tests/release/advisories
+
+test-install: root dist
+	src/release/check $(DIST)
+	tests/install package $(DIST)
+	tests/install tarball $(DIST)
+	tests/install cargo $(INSTALL_FLAGS)
+
+test-upgrade: root programs
+	tests/upgrade/run $(QUICK)/quorate
+	tests/node/paths $(QUICK)/quorate
+	tests/upgrade/command $(QUICK)/quorate $(QUICK)/quorate-cluster
+
+test-backup: root programs
+	tests/backup/run $(QUICK)/quorate $(CASES)
+
+test-machine: root dist
+	tests/machine/run $(DIST) $(CASES)
+
+test-arm64: root
+	$(MAKE) dist ARCH=arm64
+	tests/arm64 $(DIST)/quorate-$(VERSION)-linux-arm64.tar.gz
+
+test-network: root programs
+	images/build $(IMAGES)
+	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
+	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip witnesses dns outage nat reboot long_outage partial_faults; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
+
+test-tutorial: root programs
+	images/build $(IMAGES) nginx
+	python3 -B tests/tutorial.py $(QUICK)/quorate $(IMAGES)
+
+test-browser: root programs
+	tests/browser/run $(QUICK) $(CASES)
+	$(if $(CASES),,python3 -B tests/chaos/browser.py $(QUICK))
+
+# Beside upstream's programs
+
+vet:
+	tests/lint/vet --all
+
+peer-servers: root build
+	tests/peers/build
+	$(TEST_OPTIMISED) --test peers --test wire -- --include-ignored
+	tests/peers/admission $(BUILT)/quorate
+	tests/peers/migration $(BUILT)/quorate
+	tests/peers/snapshots $(BUILT)/quorate
+	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
+	python3 -B tests/peers/feasible.py $(BUILT)/quorate "$$(tests/peers/build kube-scheduler)/kube-scheduler"
+	python3 -B tests/peers/allocatable.py $(BUILT)/quorate "$$(tests/peers/build allocator-oracle)/allocator-oracle"
+	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
+
+peer-clients: root build
+	$(TEST_OPTIMISED) --test api_clients -- --include-ignored --peers
+
+peer-envtest: root build
+	tests/peers/operators/stand-in/run $(BUILT)/quorate "$$(tests/peers/build kube-apiserver etcd)"
+
+peer-explore: root build
+	tests/peers/operators/explore/run $(BUILT)/quorate-chaos "$$(tests/peers/operators/build)" "$$(tests/peers/cert-manager/build)" $(TARGET)/explore
+
+peer-node: root build
+	tests/node/run settings $(BUILT)/quorate
+	tests/node/run devices $(BUILT)/quorate
+	tests/node/run outage $(BUILT)/quorate
+	tests/node/run differential $(BUILT)/quorate
+	tests/node/run differential_outage $(BUILT)/quorate
+	tests/node/run migration $(BUILT)/quorate
+	tests/node/run monitoring $(BUILT)/quorate
+
+peer-metallb: root build
+	images/build $(IMAGES)
+	python3 -B tests/network/metallb.py $(BUILT)/quorate $(IMAGES) "$$(tests/peers/metallb/build)"
+
+peer-federation: root dns-tools build
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --peers
+
+diff-api: tools
+	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
+
+conformance e2e: export PATTERN = $(value FOCUS)
+conformance: root tools
+	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
+	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
+
+e2e: root tools
+	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
+	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
+
+# Benchmarks
+
+cost: setup-build
+	@bench/cost/run $(COMMIT)
+
+bench: root tools
+	CARGO="$(CARGO) $(PROFILED)" bench/run $(if $(PEER),--peer)
+
+bench-api: root tools
+	bench/api $(TARGET)/bench-api.md
+
+bench-schedule: root tools
+	bench/schedule
+
+bench-scale: root tools
+	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- bench/writes
+	bench/scale
+
+bench-scale-pods:
+	$(MAKE) bench-scale ROWS=impersonated:20000:200000:60
+
+bench-scale-reconnect:
+	$(MAKE) bench-scale ROWS=connected:10000:0:60
+
+bench-scale-idle:
+	$(MAKE) bench-scale ROWS=impersonated:100000:0:300
+
+bench-backup: root tools
+	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure undo:postgres_figure
+	MEGABYTES=900 tests/backup/run $(BUILT)/quorate volume_recover volume_disaster
+	tests/backup/run $(BUILT)/quorate local_figure
+
+bench-jobs: root tools
+	bench/jobs
+
+bench-flood: root tools
+	bench/flood
+
+bench-overload: root tools
+	bench/overload
+
+bench-autoscale: root tools
+	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- bench/autoscale
+
+bench-policy: root tools
+	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- python3 -B bench/policy.py
+
+bench-dns: root build
+	images/build $(IMAGES)
+	bench/dns $(BUILT)/quorate $(IMAGES)
+
+bench-node: root build
+	tests/node/run figures $(BUILT)/quorate
+
+bench-store: root tools
+	CARGO="$(CARGO) $(PROFILED)" bench/store $(TARGET)/bench-store.md
+
+bench-karmada: root build
+	tests/peers/karmada/build
+	peers=$$(tests/peers/build kubectl etcd kube-apiserver kube-controller-manager) && PATH="$$peers:$$PATH" \
+	  unshare --net --pid --fork --mount-proc --kill-child python3 -B tests/federation/bench/karmada.py $(BUILT)/quorate
+
+bench-federation: root dns-tools build bench-karmada
+	$(TEST_OPTIMISED) --test federation -- --include-ignored --bench $(FILTER)
+
+ALL_ROUND_TRIPS := 0,2,20,40,80
+failover: root build rigs
+	$(BUILT)/quorate-rigs failover --etcd --round-trips $(or $(ROUND_TRIPS),$(ALL_ROUND_TRIPS)) --times $(or $(TIMES),20) $(if $(KILLS),--kills $(KILLS)) $(if $(ETCD_EVERY),--etcd-every $(ETCD_EVERY))
+	python3 -B tests/network/virtual_ip.py $(BUILT)/quorate $(IMAGES) --figures
+
+calm: root build rigs
+	$(BUILT)/quorate-rigs calm --etcd --minutes $(or $(MINUTES),1)
