@@ -35,10 +35,13 @@ LONGEST = (
     "node simulated",
     "zone-loss",
     "federation services",
-    "api_clients",
+    "federation at-most-one: ",
+    "federation divided",
+    "federation charts",
+    "federation guarantees",
     "cluster --shared",
+    "api_clients",
     "backup-short",
-    "network-short",
     "clients",
 )
 
@@ -130,7 +133,7 @@ def script_steps(programs: Path) -> list[Step]:
         as_root("operator-short", PATIENT, *python, "tests/chaos/operators.py", programs, "local_webhook"),
         as_root("zone-loss", WATCHFUL, *zones, *python, "tests/zone_loss.py", programs / "quorate"),
         as_root("backup-short", PATIENT, "tests/backup/short", programs),
-        as_root("network-short", PATIENT, "tests/network/short", programs),
+        as_root("network-short", WATCHFUL, "tests/network/short", programs),
         Step("script-tests", ["make", "--no-print-directory", "script-tests"], company=PATIENT),
     ]
 
