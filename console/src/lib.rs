@@ -38,28 +38,19 @@ use tokio::net::TcpListener;
 pub type Explain = fn(kube::Client, (String, String), Env) -> BoxFuture<'static, Result<String, String>>;
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Config {
     /// The first member to ask, and the credentials for all of them.
     pub cluster: kube::Config,
     /// Must be a loopback address; port 0 takes a free one.
     pub listen: SocketAddr,
     pub explain: Explain,
-    /// What the page calls the cluster.
-    pub title: String,
+    /// What the page calls the cluster; by default the address of the first member.
+    pub title: Option<String>,
     /// Watch only this namespace, for a user without rights to the others.
     pub namespace: Option<String>,
 }
 
-impl Config {
-    pub fn new(cluster: kube::Config, listen: SocketAddr, explain: Explain) -> Self {
-        let title = cluster.cluster_url.authority().map(ToString::to_string).unwrap_or_default();
-        Self { cluster, listen, explain, title, namespace: None }
-    }
-}
-
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     #[error(
         "{0} is not a loopback address: the console has no TLS and acts with your rights; listen on 127.0.0.1, and \
@@ -87,6 +78,7 @@ pub fn start<'a>(config: Config, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a
         let listener = TcpListener::bind(listen).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
 
+        let title = title.or_else(|| cluster.cluster_url.authority().map(ToString::to_string)).unwrap_or_default();
         let model = model::Model::start(env, scope);
         model.put("console", "about", &json!({"title": title, "namespace": namespace}));
         let client = client::following(members::start(cluster, &model, env, scope).await?, env.clock.clone());

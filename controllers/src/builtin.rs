@@ -21,38 +21,38 @@ use crate::settings::Settings;
 
 mod autoscaler;
 mod backends;
-pub(crate) mod claim;
+mod claim;
 mod cronjob;
-pub(crate) mod daemonset;
-pub(crate) mod deployment;
+mod daemonset;
+mod deployment;
 mod devices;
-pub(crate) mod disruption;
-pub(crate) mod endpoints;
-pub(crate) mod endpointslice;
+mod disruption;
+mod endpoints;
+mod endpointslice;
 pub(crate) mod garbage;
 mod job;
 mod loadbalancer;
 pub(crate) mod migration;
-pub(crate) mod mirror;
-pub(crate) mod namespace;
-pub(crate) mod nodefit;
-pub(crate) mod nodelifecycle;
-pub(crate) mod podgc;
-pub(crate) mod protection;
+mod mirror;
+mod namespace;
+mod nodefit;
+mod nodelifecycle;
+mod podgc;
+mod protection;
 mod rank;
-pub(crate) mod replicaset;
+mod replicaset;
 pub(crate) mod resourcequota;
-pub(crate) mod revisions;
-pub(crate) mod roles;
-pub(crate) mod rootca;
-pub(crate) mod serviceaccount;
-pub(crate) mod servicecidr;
-pub(crate) mod slices;
-pub(crate) mod statefulset;
-pub(crate) mod tainteviction;
+mod revisions;
+mod roles;
+mod rootca;
+mod serviceaccount;
+mod servicecidr;
+mod slices;
+mod statefulset;
+mod tainteviction;
 mod templates;
-pub(crate) mod tokencleaner;
-pub(crate) mod tokens;
+mod tokencleaner;
+mod tokens;
 mod volumes;
 
 /// The controllers that work from the shared cache alone. The garbage collector, the quota counter and the storage
@@ -81,7 +81,6 @@ pub(crate) fn all(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
 }
 
 fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
-    let node_lifecycle = nodelifecycle::NodeLifecycle::new(settings.node_grace, env.clone());
     let mut controllers: Vec<Box<dyn Controller>> = vec![
         Box::new(deployment::controller()),
         Box::new(replicaset::replica_set_controller()),
@@ -96,8 +95,8 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(endpoints::controller()),
         Box::new(endpointslice::controller()),
         Box::new(mirror::controller()),
-        Box::new(node_lifecycle.with_zone_failover(settings.zone_failover)),
-        Box::new(tainteviction::controller().with_zone_failover(settings.zone_failover)),
+        Box::new(nodelifecycle::NodeLifecycle::new(settings.node_grace, settings.zone_failover, env.clone())),
+        Box::new(tainteviction::TaintEviction::new(settings.zone_failover)),
         Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
         Box::new(volumes::binder::controller()),
         Box::new(volumes::lifecycle::controller()),

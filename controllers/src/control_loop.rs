@@ -17,7 +17,7 @@ use quorate_reflector::client::typed;
 use tokio::sync::Notify;
 use tracing::Instrument;
 
-use crate::executor::{Executor, Failure, Unsettled, start_recorder};
+use crate::executor::{Executor, Failure, Unsettled};
 use crate::grace::Grace;
 use crate::informer::{Cache, Change, Write};
 use crate::metrics::Metrics;
@@ -26,7 +26,7 @@ use crate::queue::Queue;
 use crate::settings::Settings;
 
 /// Passes of one controller at once.
-pub const PASSES_IN_FLIGHT: usize = 16;
+pub(crate) const PASSES_IN_FLIGHT: usize = 16;
 /// How long a pass waits for the cache to show earlier writes before its key makes room for others.
 const SHOWN_LIMIT: Duration = Duration::from_secs(10);
 /// The delays after a pass that the API was too busy for. Up to as much again is added at random.
@@ -44,9 +44,9 @@ const IDLE: Duration = Duration::from_secs(60);
 
 /// What went wrong with the pods in the last pass: the status says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodFailure {
-    pub reason: &'static str,
-    pub message: String,
+pub(crate) struct PodFailure {
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
 }
 
 /// What a pass is given beside its key.
@@ -183,14 +183,16 @@ impl ControllerLoop {
     /// Also starts the task that writes the controller's events.
     pub(crate) fn new(controller: Box<dyn Controller>, settings: &Settings, env: &Env, scope: &Scope) -> Self {
         let client = (settings.client_for)(controller.account());
-        let events = start_recorder(client.clone(), controller.component(), env, scope);
-        let executor = Executor::new(client, settings.client.clone(), events, env.clone());
-        Self::from_parts(controller, executor, settings.metrics.clone(), env.clone())
-    }
-
-    pub(crate) fn from_parts(controller: Box<dyn Controller>, executor: Executor, metrics: Metrics, env: Env) -> Self {
-        let (queue, memory) = (Mutex::default(), Mutex::default());
-        Self { controller, executor, queue, added: Notify::new(), memory, metrics, env }
+        let executor = Executor::start(client, settings.client.clone(), controller.component(), env, scope);
+        Self {
+            controller,
+            executor,
+            queue: Mutex::default(),
+            added: Notify::new(),
+            memory: Mutex::default(),
+            metrics: settings.metrics.clone(),
+            env: env.clone(),
+        }
     }
 
     /// Wakes the keys that a change concerns.

@@ -7,15 +7,15 @@ use crate::kind::ResourceType;
 
 /// A resource and what can be done with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    pub resource: ResourceType,
-    pub listable: bool,
-    pub watchable: bool,
-    pub deletable: bool,
+pub(crate) struct Found {
+    pub(crate) resource: ResourceType,
+    pub(crate) listable: bool,
+    pub(crate) watchable: bool,
+    pub(crate) deletable: bool,
 }
 
 /// Every kind in its most stable version. Subresources are left out.
-pub async fn discover(client: &kube::Client) -> Result<Vec<Found>, kube::Error> {
+pub(crate) async fn discover(client: &kube::Client) -> Result<Vec<Found>, kube::Error> {
     let discovery = match Discovery::new(client.clone()).run_aggregated().await {
         Ok(discovery) => discovery,
         Err(error) => {

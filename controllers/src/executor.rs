@@ -23,7 +23,7 @@ use crate::plan::{Action, Announce, Create, Delete, Event, Patch, PatchKind, Pro
 /// Who the fields written here belong to.
 const FIELD_MANAGER: &str = "kube-controller-manager";
 /// Pods of one plan on their way at once.
-pub const PODS_IN_FLIGHT: usize = 64;
+pub(crate) const PODS_IN_FLIGHT: usize = 64;
 /// Events whose repetitions are counted in a series instead of being created again.
 const SERIES_MAX: usize = 1024;
 /// How long the API may take to answer one call.
@@ -38,7 +38,7 @@ const PREFIX_LENGTH: usize = 63 - SUFFIX_LENGTH;
 
 /// Why a pass ended early.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// Somebody else wrote first; the cache will show it.
     #[error("conflict: {0}")]
     Conflict(String),
@@ -72,7 +72,7 @@ pub(crate) struct Report {
 
 /// A creation without an answer.
 #[derive(Debug)]
-pub struct Unsettled {
+pub(crate) struct Unsettled {
     create: Create,
     since: Instant,
 }
@@ -118,20 +118,23 @@ pub(crate) struct Executor {
     retry_after: Mutex<Duration>,
 }
 
-/// Starts the task that writes the events of one controller.
-pub(crate) fn start_recorder(client: kube::Client, component: &str, env: &Env, scope: &Scope) -> Queue {
-    let recorder = Recorder::series(Client::new(client, env.clone()), component, component);
-    recorder.aggregating(SERIES_MAX).spawn(&format!("events-{component}"), scope).rate_limited()
-}
-
 impl Executor {
-    pub(crate) fn new(client: kube::Client, reader: kube::Client, events: Queue, env: Env) -> Self {
-        Self { client, reader, events, env, retry_after: Mutex::default() }
+    /// Starts the task that writes the events of `component`.
+    pub(crate) fn start(client: kube::Client, reader: kube::Client, component: &str, env: &Env, scope: &Scope) -> Self {
+        let recorder = Recorder::series(Client::new(client.clone(), env.clone()), component, component);
+        let events = recorder.aggregating(SERIES_MAX).spawn(&format!("events-{component}"), scope).rate_limited();
+        Self { client, reader, events, env: env.clone(), retry_after: Mutex::default() }
     }
 
     /// A copy whose [`Self::retry_after`] covers one pass.
     pub(crate) fn for_pass(&self) -> Self {
-        Self::new(self.client.clone(), self.reader.clone(), self.events.clone(), self.env.clone())
+        Self {
+            client: self.client.clone(),
+            reader: self.reader.clone(),
+            events: self.events.clone(),
+            env: self.env.clone(),
+            retry_after: Mutex::default(),
+        }
     }
 
     pub(crate) fn retry_after(&self) -> MutexGuard<'_, Duration> {
@@ -375,7 +378,6 @@ impl Executor {
         let content_type = match patch.kind {
             PatchKind::Merge => "application/merge-patch+json",
             PatchKind::Strategic => "application/strategic-merge-patch+json",
-            PatchKind::Json => "application/json-patch+json",
         };
         let path = managed(&object_path(&patch.target, patch.subresource));
         let sent = self.send::<Answer>(Method::PATCH, &path, Some((content_type, &patch.body))).await;

@@ -33,7 +33,7 @@ const GAP_MAX: Duration = TICK.saturating_add(ANSWER_LIMIT);
 /// A waiting controller renews its request for probes at least this often.
 const RECHECK_MAX: Duration = Duration::from_secs(20);
 
-/// The default is for a controller that runs on its own, outside [`crate::run_controllers`]: it trusts its clock and its cache.
+/// The default counts nothing, and trusts the clock and the cache. It is for a loop that has no grace periods.
 #[derive(Clone, Default)]
 pub(crate) struct Grace(Option<Arc<Shared>>);
 
@@ -126,7 +126,7 @@ impl Grace {
         self.awaited(Plan { actions: Vec::new(), look_again: Some(TICK) })
     }
 
-    /// The object as the API has it now. A controller that runs on its own gets `cached` back.
+    /// The object as the API has it now. The default returns `cached`.
     pub(crate) async fn read<K: DeserializeOwned>(
         &self,
         target: &Target,

@@ -26,10 +26,10 @@ mod store;
 mod tests;
 mod watch;
 
-pub use store::{Delta, Effect, parse_revision};
-pub(crate) use store::{Listed, Store};
-pub use watch::{RETRY_INITIAL, RETRY_MAX};
-pub(crate) use watch::{Watches, is_watched};
+use store::Listed;
+pub(crate) use store::{Delta, Effect, Store, parse_revision};
+pub(crate) use watch::{RETRY_INITIAL, RETRY_MAX};
+use watch::{Watches, is_watched};
 
 /// Where nodes keep their heartbeats.
 pub(crate) const NODE_LEASES: &str = "kube-node-lease";
@@ -98,7 +98,6 @@ impl Write {
 /// A projection that has a store in the cache.
 pub(crate) trait Cached: Projected + kube::Resource + DeserializeOwned + Send + Sync + 'static {
     const KIND: Kind;
-    fn new_store() -> Store<Self>;
     fn store(cache: &Cache) -> &Store<Self>;
 }
 
@@ -110,7 +109,6 @@ macro_rules! api {
         Api::namespaced($client, $namespace)
     };
 }
-pub(crate) use api;
 
 /// A row is `Kind => field`, then `in NAMESPACE` if only that is watched, and `{ … }` to configure its [`Store`].
 macro_rules! cached {
@@ -131,10 +129,6 @@ macro_rules! cached {
             impl Cached for $kind {
                 const KIND: Kind = Kind::$kind;
 
-                fn new_store() -> Store<Self> {
-                    Store::<Self>::default()$($(.$option($value))+)?
-                }
-
                 fn store(cache: &Cache) -> &Store<Self> {
                     &cache.$field
                 }
@@ -143,17 +137,14 @@ macro_rules! cached {
 
         impl Default for Cache {
             fn default() -> Self {
-                Self { $($field: Arc::new($kind::new_store()),)+ }
+                Self { $($field: Arc::new(Store::<$kind>::default()$($(.$option($value))+)?),)+ }
             }
         }
 
         impl Cache {
             /// Starts the watch of every kind.
             fn watch(&self, client: &kube::Client, watches: &Watches) {
-                $(
-                    let fill = watch::filling(&self.$field, Change::$kind);
-                    watches.follow(api!(client.clone() $(, $namespace)?), Kind::$kind, fill);
-                )+
+                $(watches.follow(api!(client.clone() $(, $namespace)?), &self.$field, Change::$kind);)+
             }
 
             /// For each kind, its objects as if they had just been created.
@@ -188,7 +179,7 @@ macro_rules! cached {
         }
 
         /// The only namespace that is watched of a kind, where it is not all.
-        pub(crate) fn watched_namespace(kind: Kind) -> Option<&'static str> {
+        fn watched_namespace(kind: Kind) -> Option<&'static str> {
             match kind {
                 $(Kind::$kind => None::<&'static str>$(.or(Some($namespace)))?,)+
             }

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 /// Enough of a resource to address it by path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ResourceType {
-    pub group: Cow<'static, str>,
-    pub version: Cow<'static, str>,
-    pub plural: Cow<'static, str>,
-    pub kind: Cow<'static, str>,
-    pub namespaced: bool,
+pub(crate) struct ResourceType {
+    pub(crate) group: Cow<'static, str>,
+    pub(crate) version: Cow<'static, str>,
+    pub(crate) plural: Cow<'static, str>,
+    pub(crate) kind: Cow<'static, str>,
+    pub(crate) namespaced: bool,
 }
 
 const NAMESPACED: bool = true;
@@ -83,18 +83,18 @@ impl Kind {
 }
 
 impl ResourceType {
-    pub fn api_version(&self) -> String {
+    pub(crate) fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
     }
 
     /// The path of the collection, in one namespace or in all.
-    pub fn path(&self, namespace: Option<&str>) -> String {
+    pub(crate) fn path(&self, namespace: Option<&str>) -> String {
         let root = if self.group.is_empty() { "/api" } else { "/apis" };
         let within = namespace.filter(|_| self.namespaced).map(|ns| format!("namespaces/{ns}/")).unwrap_or_default();
         format!("{root}/{}/{within}{}", self.api_version(), self.plural)
     }
 
-    pub fn for_kube(&self) -> kube::api::ApiResource {
+    pub(crate) fn for_kube(&self) -> kube::api::ApiResource {
         kube::api::ApiResource {
             group: self.group.to_string(),
             version: self.version.to_string(),

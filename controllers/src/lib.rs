@@ -3,10 +3,9 @@
 //! Knows nothing of storage and of the API server's internals: it reads by watches and writes through
 //! [`kube::Client`]s. Controllers know nothing of each other; they meet in the objects they write.
 //!
-//! Start at [`run_controllers`], then `control_loop` (how a change becomes a pass), then any module of `builtin` (what a
-//! pass decides). The public modules other than [`discovery`], [`metrics`] and [`queue`] keep the paths of earlier releases.
+//! Start at [`run`], then `control_loop` (how a change becomes a pass), then any module of `builtin` (what a pass decides).
 //!
-//! Flow: a watch → `informer::Cache` and `Change` → a controller's `wakes` → [`queue::Queue`] → its `plan`
+//! Flow: a watch → `informer::Cache` and `Change` → a controller's `wakes` → `queue::Queue` → its `plan`
 //! (pure: cache and time in, `plan::Action`s out) → `executor::Executor` → the API → the watch again.
 //!
 //! Invariants:
@@ -34,18 +33,17 @@
 
 mod builtin;
 mod census;
-mod compat;
 mod control_loop;
-pub mod discovery;
+mod discovery;
 mod executor;
 mod failures;
 mod grace;
 mod informer;
 mod kind;
-pub mod metrics;
+mod metrics;
 mod objects;
 mod plan;
-pub mod queue;
+mod queue;
 mod selection;
 mod settings;
 #[cfg(test)]
@@ -59,20 +57,16 @@ use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 
 use crate::builtin::garbage::Collection;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{Config, Options, run, run_on_hub, run_with};
-pub use crate::compat::{action, cache, controller, execute, notes, observe, projection, resource, runner};
 use crate::control_loop::ControllerLoop;
 use crate::grace::Grace;
 pub use crate::informer::Informers;
 use crate::informer::Listener;
 pub use crate::metrics::Metrics;
-#[doc(hidden)]
 pub use crate::selection::Selection;
-pub use crate::settings::{ClientFor, DEFAULT_NODE_GRACE, MemberClusters, Settings};
+pub use crate::settings::{ClientFor, MemberClusters, Settings, Sign, Wanted};
 
 /// Runs the controllers until the scope is cancelled. The caller starts them where they may act, and only there.
-pub fn run_controllers(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
+pub fn run(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let informers = settings.informers.clone().unwrap_or_else(|| Informers::start(&settings.client, &env, &scope));
         let cache = Arc::clone(&informers.cache);

@@ -4,13 +4,13 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, 
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    pub depth: IntGaugeVec,
-    pub adds: IntCounterVec,
-    pub retries: IntCounterVec,
+    pub(crate) depth: IntGaugeVec,
+    pub(crate) adds: IntCounterVec,
+    pub(crate) retries: IntCounterVec,
     /// Seconds a key waited.
-    pub queue_duration: HistogramVec,
+    pub(crate) queue_duration: HistogramVec,
     /// Seconds a pass took.
-    pub work_duration: HistogramVec,
+    pub(crate) work_duration: HistogramVec,
 }
 
 impl Metrics {

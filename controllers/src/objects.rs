@@ -21,48 +21,35 @@ mod pod;
 mod quota;
 mod workload;
 
-pub use access::{ClusterRole, Named, TokenData, TokenSecret};
-pub use cluster::{
-    ConfigMap, Lease, LeaseSpec, Namespace, NamespaceSpec, NamespaceStatus, NodeSpec, Secret, SecretData,
-    ServiceAccount, Taint,
+pub(crate) use access::{ClusterRole, Named, TokenSecret};
+pub(crate) use cluster::{ConfigMap, Lease, Namespace, Node, Secret, ServiceAccount, Taint};
+pub(crate) use network::{
+    Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, EndpointSubset, Endpoints, Hint,
+    Hinted, Hints, IpAddress, Service, ServiceCidr, ServicePort, TargetRef,
 };
-pub(crate) use cluster::{Node, NodeStatus};
-pub use network::{
-    Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSubset, Endpoints, IpAddress, ServiceCidr,
-    ServiceCidrSpec, ServiceCidrStatus, ServicePort, TargetRef,
-};
-pub(crate) use network::{EndpointSlice, Hint, Hinted, Hints, Service, ServiceSpec, null_as_empty};
-pub use ordered::{
-    ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus, OrderedRollingUpdate, OrderedStrategy,
-    StatefulSetStatus,
-};
-pub(crate) use ordered::{StatefulSet, StatefulSetSpec};
-pub use pod::{ClaimSource, ContainerPort, PodIp, Toleration};
-pub(crate) use pod::{
-    Container, ContainerStatus, Pod, PodCondition, PodSpec, PodStatus, Requests, Resources, Volume, required_node,
-};
-pub use quota::{QuotaStatus, ResourceQuota};
-pub use workload::{
-    BudgetSpec, BudgetStatus, Deployment, DeploymentSpec, DeploymentStatus, PodDisruptionBudget, ReplicaSet,
-    ReplicaSetSpec, ReplicaStatus, ReplicationController, ReplicationControllerSpec, RollingUpdate, Strategy,
+pub(crate) use ordered::{ControllerRevision, DaemonSet, DaemonSetStatus, StatefulSet, StatefulSetStatus};
+pub(crate) use pod::{ContainerStatus, Pod, Requests, Resources, Toleration};
+pub(crate) use quota::ResourceQuota;
+pub(crate) use workload::{
+    BudgetStatus, Deployment, DeploymentStatus, PodDisruptionBudget, ReplicaSet, ReplicaStatus, ReplicationController,
 };
 
 /// One entry of `status.conditions`, of any kind.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Condition {
+pub(crate) struct Condition {
     #[serde(rename = "type")]
-    pub kind: String,
-    pub status: String,
-    pub reason: String,
-    pub message: String,
-    pub last_transition_time: Option<Time>,
-    pub last_update_time: Option<Time>,
-    pub last_heartbeat_time: Option<Time>,
+    pub(crate) kind: String,
+    pub(crate) status: String,
+    pub(crate) reason: String,
+    pub(crate) message: String,
+    pub(crate) last_transition_time: Option<Time>,
+    pub(crate) last_update_time: Option<Time>,
+    pub(crate) last_heartbeat_time: Option<Time>,
 }
 
 /// What every projection has.
-pub trait Projected {
+pub(crate) trait Projected {
     fn metadata(&self) -> &ObjectMeta;
 
     fn name(&self) -> &str {
@@ -161,6 +148,6 @@ macro_rules! projected {
 pub(crate) use projected;
 
 /// A condition of this type, if there is one.
-pub fn condition<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
+pub(crate) fn condition<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
     conditions.iter().find(|condition| condition.kind == kind)
 }

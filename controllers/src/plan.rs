@@ -12,48 +12,47 @@ use crate::kind::ResourceType;
 
 /// One object, by its coordinates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
-    pub resource: ResourceType,
-    pub namespace: Option<String>,
-    pub name: String,
+pub(crate) struct Target {
+    pub(crate) resource: ResourceType,
+    pub(crate) namespace: Option<String>,
+    pub(crate) name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PatchKind {
+pub(crate) enum PatchKind {
     Merge,
     Strategic,
-    Json,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Propagation {
+pub(crate) enum Propagation {
     Background,
     Foreground,
     Orphan,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Create {
-    pub resource: ResourceType,
-    pub namespace: Option<String>,
-    pub body: Value,
+pub(crate) struct Create {
+    pub(crate) resource: ResourceType,
+    pub(crate) namespace: Option<String>,
+    pub(crate) body: Value,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Patch {
-    pub target: Target,
-    pub subresource: Option<&'static str>,
-    pub kind: PatchKind,
-    pub body: Value,
+pub(crate) struct Patch {
+    pub(crate) target: Target,
+    pub(crate) subresource: Option<&'static str>,
+    pub(crate) kind: PatchKind,
+    pub(crate) body: Value,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Delete {
-    pub target: Target,
-    pub uid: Option<String>,
-    pub resource_version: Option<String>,
-    pub propagation: Option<Propagation>,
-    pub grace_seconds: Option<u32>,
+pub(crate) struct Delete {
+    pub(crate) target: Target,
+    pub(crate) uid: Option<String>,
+    pub(crate) resource_version: Option<String>,
+    pub(crate) propagation: Option<Propagation>,
+    pub(crate) grace_seconds: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -67,14 +66,14 @@ pub(crate) struct Event {
 
 /// Tells, on the owner, how the pods it asked for fared.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Announce {
-    pub about: ObjectReference,
-    pub words: Words,
+pub(crate) struct Announce {
+    pub(crate) about: ObjectReference,
+    pub(crate) words: Words,
 }
 
 /// Upstream's, which tools look for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Words {
+pub(crate) enum Words {
     /// `Created pod: web-x7f2k`
     Pod,
     /// `create Pod web-0 in StatefulSet web successful`
@@ -151,11 +150,11 @@ impl Plan {
 }
 
 impl Target {
-    pub fn namespaced(resource: ResourceType, namespace: &str, name: &str) -> Self {
+    pub(crate) fn namespaced(resource: ResourceType, namespace: &str, name: &str) -> Self {
         Self { resource, namespace: Some(namespace.to_owned()), name: name.to_owned() }
     }
 
-    pub fn cluster(resource: ResourceType, name: &str) -> Self {
+    pub(crate) fn cluster(resource: ResourceType, name: &str) -> Self {
         Self { resource, namespace: None, name: name.to_owned() }
     }
 }
@@ -194,7 +193,7 @@ impl Event {
 }
 
 impl Delete {
-    pub fn of(target: Target, uid: Option<String>) -> Self {
+    pub(crate) fn of(target: Target, uid: Option<String>) -> Self {
         Self { target, uid, resource_version: None, propagation: None, grace_seconds: None }
     }
 }

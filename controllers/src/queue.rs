@@ -7,15 +7,15 @@ use quorate_api::name::ObjectKey;
 use quorate_env::clock::Instant;
 
 /// The delay after a first failure; it doubles with every further one.
-pub const BACKOFF_INITIAL: Duration = Duration::from_millis(5);
-pub const BACKOFF_MAX: Duration = Duration::from_secs(1000);
+pub(crate) const BACKOFF_INITIAL: Duration = Duration::from_millis(5);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1000);
 /// Two passes of one key start at least this far apart, so that a burst of changes costs a few passes, not one each.
-pub const PASS_PERIOD: Duration = Duration::from_millis(20);
+pub(crate) const PASS_PERIOD: Duration = Duration::from_millis(20);
 /// Past passes whose start is remembered; beyond it the old ones are forgotten.
 const REMEMBERED: usize = 4096;
 
 #[derive(Debug, Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     ready: VecDeque<ObjectKey>,
     /// Waiting in `ready`, with the time they were added.
     waiting: BTreeMap<ObjectKey, Instant>,
@@ -31,7 +31,7 @@ pub struct Queue {
 
 impl Queue {
     /// Returns whether the key was not waiting already.
-    pub fn add(&mut self, key: ObjectKey, now: Instant) -> bool {
+    pub(crate) fn add(&mut self, key: ObjectKey, now: Instant) -> bool {
         if self.waiting.contains_key(&key) {
             return false;
         }
@@ -46,7 +46,7 @@ impl Queue {
     }
 
     /// Adds the key at a later time; the earlier of two times counts.
-    pub fn add_at(&mut self, key: ObjectKey, at: Instant) {
+    pub(crate) fn add_at(&mut self, key: ObjectKey, at: Instant) {
         match self.due.get(&key).copied() {
             Some(sooner) if sooner <= at => return,
             Some(replaced) => {
@@ -73,7 +73,7 @@ impl Queue {
     }
 
     /// Moves what is due into the queue. Returns when to call again.
-    pub fn release(&mut self, now: Instant) -> Option<Instant> {
+    pub(crate) fn release(&mut self, now: Instant) -> Option<Instant> {
         loop {
             let (at, key) = self.later.first()?.clone();
             if at > now {
@@ -90,7 +90,7 @@ impl Queue {
     }
 
     /// The next key, and how long it waited. It counts as running until [`Queue::done`].
-    pub fn pop(&mut self, now: Instant) -> Option<(ObjectKey, Duration)> {
+    pub(crate) fn pop(&mut self, now: Instant) -> Option<(ObjectKey, Duration)> {
         let key = self.ready.pop_front()?;
         let added = self.waiting.remove(&key).unwrap_or(now);
         self.running.insert(key.clone());
@@ -102,7 +102,7 @@ impl Queue {
     }
 
     /// The pass of a key ended well.
-    pub fn done(&mut self, key: &ObjectKey, now: Instant) {
+    pub(crate) fn done(&mut self, key: &ObjectKey, now: Instant) {
         self.failures.remove(key);
         self.leave(key, now);
     }
@@ -129,12 +129,8 @@ impl Queue {
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.ready.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.ready.is_empty()
     }
 }
 

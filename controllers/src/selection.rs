@@ -46,7 +46,6 @@ const CONTROLLERS: [(&str, &[&str]); 39] = [
 ];
 
 /// By default all of them.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
     disabled: BTreeSet<&'static str>,

@@ -7,9 +7,6 @@ use crate::informer::Informers;
 use crate::metrics::Metrics;
 use crate::selection::Selection;
 
-/// Upstream's default for [`Settings::node_grace`], and what nodes are built for.
-pub const DEFAULT_NODE_GRACE: Duration = Duration::from_secs(40);
-
 /// Gives the client that acts as `system:serviceaccount:kube-system:NAME`.
 pub type ClientFor = Arc<dyn Fn(&str) -> kube::Client + Send + Sync>;
 
@@ -30,11 +27,13 @@ pub struct Wanted<'a> {
 pub type Sign = Arc<dyn Fn(&Wanted<'_>) -> Result<String, String> + Send + Sync>;
 
 pub struct Settings {
-    pub(crate) client: kube::Client,
-    pub(crate) client_for: ClientFor,
-    pub(crate) sign_token: Sign,
-    pub(crate) metrics: Metrics,
-    pub(crate) cluster_ca_pem: String,
+    /// Acts as `system:kube-controller-manager`, and lists and watches for all controllers.
+    pub client: kube::Client,
+    pub client_for: ClientFor,
+    pub sign_token: Sign,
+    pub metrics: Metrics,
+    /// The CA that pods are to trust.
+    pub cluster_ca_pem: String,
     /// How old a node's last heartbeat may be.
     pub node_grace: Duration,
     /// For a federation hub: leaves out the controllers of workloads, endpoints, volumes and nodes.
@@ -51,37 +50,7 @@ pub struct Settings {
     pub without_forced_detach: bool,
     /// A cache that shows every write of earlier leaders. Without it, the controllers begin with lists.
     pub informers: Option<Informers>,
-    #[doc(hidden)]
     pub selection: Selection,
-}
-
-impl Settings {
-    /// `client` acts as `system:kube-controller-manager`, and lists and watches for all controllers. `cluster_ca_pem` is
-    /// the CA that pods are to trust.
-    pub fn new(
-        client: kube::Client,
-        client_for: ClientFor,
-        sign_token: Sign,
-        metrics: Metrics,
-        cluster_ca_pem: String,
-    ) -> Self {
-        Self {
-            client,
-            client_for,
-            sign_token,
-            metrics,
-            cluster_ca_pem,
-            node_grace: DEFAULT_NODE_GRACE,
-            is_hub: false,
-            member_clusters: None,
-            without_local_storage: false,
-            load_balancer_nodes: false,
-            zone_failover: false,
-            without_forced_detach: false,
-            informers: None,
-            selection: Selection::default(),
-        }
-    }
 }
 
 impl std::fmt::Debug for Settings {

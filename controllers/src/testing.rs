@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use quorate_api::patch::{json_patch, merge, strategic};
+use quorate_api::patch::{merge, strategic};
 use quorate_api::schema;
 use serde_json::{Value, json};
 
@@ -202,13 +202,12 @@ impl World {
         let old = self.objects.get(&place.address).ok_or_else(|| absent(&place.address))?;
         for field in ["uid", "resourceVersion"] {
             let wanted = &patch["metadata"][field];
-            if kind != PatchKind::Json && !wanted.is_null() && *wanted != old["metadata"][field] {
+            if !wanted.is_null() && *wanted != old["metadata"][field] {
                 return Err((409, "Conflict", format!("{field} differs")));
             }
         }
         let new = match kind {
             PatchKind::Merge => merge::apply(old, patch),
-            PatchKind::Json => json_patch::apply(old, patch).unwrap(),
             PatchKind::Strategic => {
                 let (version, kind) = (old["apiVersion"].as_str().unwrap(), old["kind"].as_str().unwrap());
                 strategic::apply(old, patch, schema::for_version_kind(version, kind).unwrap()).unwrap()

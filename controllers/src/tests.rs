@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::settings::Settings;
 use crate::testing::{Address, Fake, Place, World};
-use crate::{Metrics, run_controllers};
+use crate::{Metrics, Selection, run};
 
 mod autoscalers;
 mod cronjobs;
@@ -21,23 +21,36 @@ mod statefulsets;
 mod throttling;
 
 fn settings(client: kube::Client) -> Settings {
-    let (own, metrics) = (client.clone(), Metrics::register(&prometheus::Registry::new()).unwrap());
-    Settings::new(
-        client,
-        Arc::new(move |_| own.clone()),
-        Arc::new(|_| Ok("TOKEN".to_owned())),
-        metrics,
-        "PEM".to_owned(),
-    )
+    Settings {
+        client: client.clone(),
+        client_for: Arc::new(move |_| client.clone()),
+        sign_token: Arc::new(|_| Ok("TOKEN".to_owned())),
+        metrics: Metrics::register(&prometheus::Registry::new()).unwrap(),
+        cluster_ca_pem: "PEM".to_owned(),
+        node_grace: std::time::Duration::from_secs(40),
+        is_hub: false,
+        member_clusters: None,
+        without_local_storage: false,
+        load_balancer_nodes: false,
+        zone_failover: false,
+        without_forced_detach: false,
+        informers: None,
+        selection: Selection::default(),
+    }
 }
 
 struct Cluster {
     fake: Fake,
+    env: Env,
     scope: Scope,
 }
 
 impl Cluster {
     fn start() -> Self {
+        Self::configured(|_| {})
+    }
+
+    fn configured(configure: fn(&mut Settings)) -> Self {
         let (fake, scope) = (Fake::default(), Scope::root("test"));
         fake.act(|world| {
             world
@@ -48,9 +61,10 @@ impl Cluster {
                 .unwrap()
         });
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
-        let client = fake.client();
-        scope.spawn("controllers", run_controllers(settings(client), env, scope.child("controllers")));
-        Self { fake, scope }
+        let mut settings = settings(fake.client());
+        configure(&mut settings);
+        scope.spawn("controllers", run(settings, env.clone(), scope.child("controllers")));
+        Self { fake, env, scope }
     }
 
     fn create(&self, group: &str, plural: &str, object: Value) -> Value {

@@ -29,11 +29,10 @@ pub(crate) const BUDGETS: Resource = Resource::new("policy/v1", "poddisruptionbu
 /// A request that failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct ApiError {
     /// The HTTP status; 0 if there was no answer.
-    pub code: u16,
-    pub message: String,
+    pub(crate) code: u16,
+    pub(crate) message: String,
 }
 
 impl ApiError {

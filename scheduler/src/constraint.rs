@@ -10,39 +10,39 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
 /// One term of pod affinity or anti-affinity.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Term {
-    pub topology_key: String,
-    pub selector: LabelSelector,
+pub(crate) struct Term {
+    pub(crate) topology_key: String,
+    pub(crate) selector: LabelSelector,
     pub(crate) namespaces: BTreeSet<String>,
     pub(crate) namespace_selector: LabelSelector,
 }
 
 /// All that a pod wants of the pods around it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PodAffinity {
-    pub required: Vec<Term>,
-    pub required_anti: Vec<Term>,
-    pub preferred: Vec<(i64, Term)>,
-    pub preferred_anti: Vec<(i64, Term)>,
+pub(crate) struct PodAffinity {
+    pub(crate) required: Vec<Term>,
+    pub(crate) required_anti: Vec<Term>,
+    pub(crate) preferred: Vec<(i64, Term)>,
+    pub(crate) preferred_anti: Vec<(i64, Term)>,
 }
 
 /// One topology spread constraint (KEP-895).
 #[derive(Clone, Debug, PartialEq)]
-pub struct Spread {
-    pub topology_key: String,
-    pub max_skew: i64,
-    pub min_domains: usize,
+pub(crate) struct Spread {
+    pub(crate) topology_key: String,
+    pub(crate) max_skew: i64,
+    pub(crate) min_domains: usize,
     /// `DoNotSchedule`; the others only weigh.
-    pub hard: bool,
-    pub selector: LabelSelector,
+    pub(crate) hard: bool,
+    pub(crate) selector: LabelSelector,
     /// Nodes that the pod's node affinity rules out do not count.
-    pub honors_affinity: bool,
+    pub(crate) honors_affinity: bool,
     /// Nodes whose taints the pod does not tolerate do not count.
-    pub honors_taints: bool,
+    pub(crate) honors_taints: bool,
 }
 
 /// What cannot be read selects nothing: the API server has validated what it stored.
-pub fn selector(value: Option<&Value>) -> LabelSelector {
+pub(crate) fn selector(value: Option<&Value>) -> LabelSelector {
     LabelSelector::from_json(value).unwrap_or_else(|_unreadable| LabelSelector::nothing())
 }
 
@@ -77,7 +77,7 @@ impl Term {
 // === impl PodAffinity ===
 
 impl PodAffinity {
-    pub fn from_spec(spec: &Map<String, Value>, namespace: &str) -> Self {
+    pub(crate) fn from_spec(spec: &Map<String, Value>, namespace: &str) -> Self {
         let part = |kind: &str| spec.get("affinity").and_then(|affinity| affinity.get(kind)).unwrap_or(&Value::Null);
         let required = |kind: &str| list(part(kind), REQUIRED).iter().map(|t| Term::from_json(t, namespace)).collect();
         let preferred = |kind: &str| {
@@ -95,12 +95,12 @@ impl PodAffinity {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.required.is_empty() && self.required_anti.is_empty() && !self.weighs()
     }
 
     /// Whether it has terms that only weigh.
-    pub fn weighs(&self) -> bool {
+    pub(crate) fn weighs(&self) -> bool {
         !self.preferred.is_empty() || !self.preferred_anti.is_empty()
     }
 }
@@ -108,7 +108,7 @@ impl PodAffinity {
 // === impl Spread ===
 
 impl Spread {
-    pub fn all(spec: &Map<String, Value>, labels: &BTreeMap<String, String>) -> Vec<Self> {
+    pub(crate) fn all(spec: &Map<String, Value>, labels: &BTreeMap<String, String>) -> Vec<Self> {
         let constraints = spec.get("topologySpreadConstraints").and_then(Value::as_array).into_iter().flatten();
         constraints.map(|constraint| Self::from_json(constraint, labels)).collect()
     }
@@ -131,7 +131,7 @@ impl Spread {
     }
 
     /// One of upstream's defaults for pods that state no constraint.
-    pub fn default_for(topology_key: &str, max_skew: i64, selector: LabelSelector) -> Self {
+    pub(crate) fn default_for(topology_key: &str, max_skew: i64, selector: LabelSelector) -> Self {
         Self {
             topology_key: topology_key.to_owned(),
             max_skew,

@@ -30,7 +30,7 @@ use self::extended::ExtendedClaim;
 use self::pool::{Pools, TaintRule};
 use self::selector::Selectors;
 use crate::node::NodeInfo;
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 
 /// Namespace and name.
 pub(crate) type ClaimKey = PodKey;
@@ -183,7 +183,7 @@ impl Devices {
     }
 
     /// A pod has come to its node. One that is only assumed there is allocated devices, beside those of `nominees`.
-    pub(crate) fn put_pod(&mut self, pod: &PodData, node: Option<&NodeInfo>, nominees: &[&PodData]) {
+    pub(crate) fn put_pod(&mut self, pod: &PodInfo, node: Option<&NodeInfo>, nominees: &[&PodInfo]) {
         let is_bound = !pod.awaits_devices();
         // The watch of claims may be behind that of pods, so a binding keeps what was assumed for it.
         if let Some(placed) = self.placed.get_mut(&pod.key).filter(|placed| is_bound && placed.uid == pod.uid)
@@ -295,7 +295,7 @@ impl Devices {
     }
 
     /// For assumed pods of one namespace.
-    pub(crate) fn writes<'a>(&self, pods: impl IntoIterator<Item = &'a PodData>) -> ClaimWrites {
+    pub(crate) fn writes<'a>(&self, pods: impl IntoIterator<Item = &'a PodInfo>) -> ClaimWrites {
         let mut writes = ClaimWrites::default();
         for (pod, placed) in pods.into_iter().filter_map(|pod| Some((pod, self.placed.get(&pod.key)?))) {
             for key in &placed.claims {

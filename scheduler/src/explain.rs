@@ -7,19 +7,17 @@ use std::fmt::Write;
 
 use quorate_api::requests::{CPU, MEMORY, PODS};
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::explain;
 use crate::filter::{CycleState, Filter, Status};
-use crate::pod::PodData;
-use crate::score::PLUGINS;
-use crate::view::{ClusterView, NodeEntry, NodeRef};
+use crate::pod::PodInfo;
+use crate::score::SCORES;
+use crate::view::{NodeRef, NodeState, View};
 use crate::{preemption, profile};
 
 /// How many nodes are named for one reason, and ranked by score.
 const SHOWN: usize = 5;
 
 /// `view` must not contain the pod itself.
-pub(crate) fn explain_pod(view: &ClusterView, pod: &PodData) -> String {
+pub(crate) fn explain(view: &View, pod: &PodInfo) -> String {
     let (namespace, name) = &pod.key;
     let mut lines = vec![if pod.node_name.is_empty() {
         format!("pod {namespace}/{name} is pending.")
@@ -36,7 +34,7 @@ pub(crate) fn explain_pod(view: &ClusterView, pod: &PodData) -> String {
             pod.scheduler_name
         ));
     }
-    let unbound = PodData { node_name: String::new(), ..pod.clone() };
+    let unbound = PodInfo { node_name: String::new(), ..pod.clone() };
     let cycle = CycleState::new(view, &unbound);
     if let Some((_, obstacle)) = cycle.pre_filter() {
         lines.push(format!("No node can take it: {obstacle}."));
@@ -76,8 +74,8 @@ fn reasons(refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
 }
 
 /// For each rule that rejects a node, what to change on the node that is closest to passing it.
-fn remedies(view: &ClusterView, pod: &PodData, refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
-    let mut closest: BTreeMap<u8, (&NodeEntry, Filter)> = BTreeMap::new();
+fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
+    let mut closest: BTreeMap<u8, (&NodeState, Filter)> = BTreeMap::new();
     let mut for_devices = BTreeSet::new();
     for (state, status) in refused {
         if let Some(remedy) = status.reasons.iter().find_map(|reason| recorded::device_remedy(reason)) {
@@ -90,7 +88,7 @@ fn remedies(view: &ClusterView, pod: &PodData, refused: &[(NodeRef<'_>, Status)]
         }
     }
     let is_too_small =
-        |state: &NodeEntry| pod.requests.iter().any(|(name, wanted)| wanted > state.node.allocatable.get(name));
+        |state: &NodeState| pod.requests.iter().any(|(name, wanted)| wanted > state.node.allocatable.get(name));
     if view.nodes().all(is_too_small) && !refused.is_empty() && for_devices.is_empty() {
         return vec!["add a larger node, or request less: it exceeds every node, even an empty one".to_owned()];
     }
@@ -107,7 +105,7 @@ fn remedies(view: &ClusterView, pod: &PodData, refused: &[(NodeRef<'_>, Status)]
     remedies
 }
 
-fn remedy(pod: &PodData, state: &NodeEntry, rule: Filter) -> String {
+fn remedy(pod: &PodInfo, state: &NodeState, rule: Filter) -> String {
     let node = &state.node.name;
     match rule {
         Filter::Unschedulable => format!("kubectl uncordon {node}"),
@@ -147,14 +145,14 @@ fn remedy(pod: &PodData, state: &NodeEntry, rule: Filter) -> String {
 }
 
 /// Each resource that the node lacks, with the missing and the requested amount.
-fn shortfall<'a>(pod: &'a PodData, state: &'a NodeEntry) -> impl Iterator<Item = (&'a str, i64, i64)> {
+fn shortfall<'a>(pod: &'a PodInfo, state: &'a NodeState) -> impl Iterator<Item = (&'a str, i64, i64)> {
     let wanted = pod.requests.iter().chain([(PODS, 1)]).filter(|(_, wanted)| *wanted > 0);
     wanted
         .map(|(name, wanted)| (name, wanted.saturating_sub(state.free(name)), wanted))
         .filter(|(_, missing, _)| *missing > 0)
 }
 
-fn missing_permille(pod: &PodData, state: &NodeEntry) -> i128 {
+fn missing_permille(pod: &PodInfo, state: &NodeState) -> i128 {
     shortfall(pod, state).map(|(_, missing, wanted)| i128::from(missing) * 1000 / i128::from(wanted)).sum()
 }
 
@@ -167,9 +165,9 @@ fn amount(resource: &str, amount: i64) -> String {
 }
 
 /// The best nodes and the pod's own, each with the scores in which the nodes differ.
-fn ranking(view: &ClusterView, pod: &PodData, feasible: &[NodeRef<'_>], own: &str) -> Vec<String> {
+fn ranking(view: &View, pod: &PodInfo, feasible: &[NodeRef<'_>], own: &str) -> Vec<String> {
     let totals = profile::DEFAULT.score(view, pod, feasible);
-    let mut rated: Vec<_> = PLUGINS.iter().map(|plugin| (plugin, (plugin.score)(view, pod, feasible))).collect();
+    let mut rated: Vec<_> = SCORES.iter().map(|plugin| (plugin, (plugin.score)(view, pod, feasible))).collect();
     rated.retain(|(_, scores)| scores.iter().min() != scores.iter().max());
     let mut order: Vec<usize> = (0..feasible.len()).collect();
     order.sort_by_key(|at| std::cmp::Reverse(totals[*at]));

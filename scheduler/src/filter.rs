@@ -3,25 +3,23 @@
 
 mod candidate;
 mod devices;
-pub mod interpod;
-pub mod node_affinity;
-pub mod node_name;
-pub mod node_ports;
-pub mod resources_fit;
-pub mod taints;
-pub mod topology_spread;
-pub mod unschedulable;
-pub mod volumes;
+mod interpod;
+mod node_affinity;
+mod node_name;
+mod node_ports;
+mod resources_fit;
+mod taints;
+mod topology_spread;
+mod unschedulable;
+pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 
 pub(crate) use self::candidate::Candidate;
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::filter::{Objection, Refusal, Rule, Situation};
 use crate::node::NodeInfo;
-use crate::pod::{PLACEHOLDER, PodData};
+use crate::pod::{PLACEHOLDER, PodInfo};
 use crate::view::selection::Selection;
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
 /// The rules, in the order in which they are asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +40,7 @@ pub(crate) enum Filter {
 
 /// Some of the rules: those that kept a pod waiting, or those that a change may have turned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RuleSet(u16);
+pub(crate) struct FilterSet(u16);
 
 /// Why a rule rejects a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,8 +54,8 @@ pub(crate) struct Status {
 /// The scheduling cycle of one pod: what the rules about other pods count is counted once, not once per node.
 #[derive(Clone, Debug)]
 pub(crate) struct CycleState<'a> {
-    pub(crate) view: &'a ClusterView,
-    pub(crate) pod: &'a PodData,
+    pub(crate) view: &'a View,
+    pub(crate) pod: &'a PodInfo,
     requests: resources_fit::Requests<'a>,
     selection: Option<Selection>,
     spread: Vec<topology_spread::Count<'a>>,
@@ -90,14 +88,14 @@ pub(crate) fn fit_error(nodes: usize, reasons: &BTreeMap<String, usize>) -> Stri
     format!("0/{nodes} nodes are available:{texts}")
 }
 
-// === impl RuleSet ===
+// === impl FilterSet ===
 
-impl RuleSet {
-    pub const ALL: Self = Self(u16::MAX);
+impl FilterSet {
+    pub(crate) const ALL: Self = Self(u16::MAX);
     /// The rules that look at pods which stand.
-    pub const NEIGHBOURS: Self = Self::new(&[Filter::TopologySpread, Filter::InterPod]);
+    pub(crate) const NEIGHBOURS: Self = Self::new(&[Filter::TopologySpread, Filter::InterPod]);
     /// What a pod that leaves a node, or asks for less, may free.
-    pub const FREED: Self =
+    pub(crate) const FREED: Self =
         Self::new(&[Filter::NodePorts, Filter::Resources, Filter::TopologySpread, Filter::InterPod]);
 
     pub(crate) const fn new(rules: &[Filter]) -> Self {
@@ -113,7 +111,7 @@ impl RuleSet {
         self.0 |= Self::new(&[rule]).0;
     }
 
-    pub fn intersects(self, other: Self) -> bool {
+    pub(crate) fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
@@ -133,7 +131,7 @@ impl Status {
 // === impl CycleState ===
 
 impl<'a> CycleState<'a> {
-    pub(crate) fn new(view: &'a ClusterView, pod: &'a PodData) -> Self {
+    pub(crate) fn new(view: &'a View, pod: &'a PodInfo) -> Self {
         let spread = topology_spread::counts(view, pod);
         Self {
             view,
@@ -148,18 +146,18 @@ impl<'a> CycleState<'a> {
     }
 
     /// As if a pod that stands on `node` were not there.
-    pub(crate) fn remove_pod(&mut self, gone: &PodData, node: &NodeInfo) {
+    pub(crate) fn remove_pod(&mut self, gone: &PodInfo, node: &NodeInfo) {
         self.change(gone, node, -1);
         self.volumes.remove(gone);
     }
 
     /// Undoes [`Self::remove_pod`]; `original` is the state before any removal.
-    pub(crate) fn restore_pod(&mut self, original: &Self, pod: &PodData, node: &NodeInfo) {
+    pub(crate) fn restore_pod(&mut self, original: &Self, pod: &PodInfo, node: &NodeInfo) {
         self.change(pod, node, 1);
         self.volumes.restore(&original.volumes, pod);
     }
 
-    fn change(&mut self, other: &PodData, node: &NodeInfo, delta: i64) {
+    fn change(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
         for count in &mut self.spread {
             count.tally.change(self.view, other, node, delta);
         }
@@ -192,7 +190,7 @@ impl<'a> CycleState<'a> {
     fn filter_with_nominees(&self, candidate: &Candidate<'_>) -> Option<Status> {
         let nominees = self.view.preemption.nominees(&candidate.node().name);
         // The binding of a group's pod takes no reservation, whatever its priority.
-        let holds = |other: &PodData| {
+        let holds = |other: &PodInfo| {
             other.priority >= self.pod.priority || (self.pod.is_in_group() && other.key.1.starts_with(PLACEHOLDER))
         };
         let mut nominees = nominees.filter(|other| holds(other) && other.key != self.pod.key).peekable();

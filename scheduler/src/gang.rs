@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// On a pod.
 const ROLE: &str = "scheduling.quorate.io/role";
@@ -116,7 +116,7 @@ impl Member {
         Self { role: role.unwrap_or(owner).to_owned(), owner: owner.to_owned() }
     }
 
-    pub(crate) fn of(pod: &PodData) -> Self {
+    pub(crate) fn of(pod: &PodInfo) -> Self {
         let label = |name: &str| pod.labels.get(name).map(String::as_str);
         Self::new(label(ROLE), pod.controller.as_ref().map_or("", |owner| &owner.name), label(TEMPLATE_HASH))
     }

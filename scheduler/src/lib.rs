@@ -1,13 +1,13 @@
-//! Chooses a node for each pending pod: `schedule_pod(profile, view, pod) → decision`, the queue, and the loop that feeds both.
+//! Chooses a node for each pending pod: `schedule(profile, view, pod) → decision`, the queue, and the loop that feeds both.
 //!
 //! Knows nothing of storage and of the API server's internals: it reads and writes through [`kube::Client`]s only, and
 //! trusts the store's guarded binding (409) rather than its own view to keep nodes from being over-committed.
 //!
-//! Start at `schedule::schedule_pod` (the pure decision), then [`serve`] (the loop).
+//! Start at `schedule::schedule` (the pure decision), then [`run()`] (the loop).
 //!
-//! Flow: watches ([`view::Source`]) → `view::ClusterView` and [`queue::Queue`] → `schedule::schedule_pod` → [`filter`] →
-//! [`score`] → `pods/binding` → the watch brings the bound pod back into the view. What fits nowhere waits in the queue
-//! until something that could turn one of the rules against it has changed, and its event says what was in the way.
+//! Flow: watches (`view::Source`) → `view::View` and `queue::Queue` → `schedule::schedule` → `filter` → `score` →
+//! `pods/binding` → the watch brings the bound pod back into the view. What fits nowhere waits in the queue until
+//! something that could turn one of the rules against it has changed, and its event says what was in the way.
 //!
 //! Beside the loop, [`tenancy::run`] runs quota pools, reservations and the policies of [`reschedule`].
 //!
@@ -21,7 +21,7 @@
 //! - a device is never given to two claims, and a pod that leaves gives its devices back (`devices::tests`);
 //! - no event or condition holds up a decision (`run::tests::notes_that_hang_hold_nothing_up`).
 //!
-//! Tasks: [`serve`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:
+//! Tasks: [`run()`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:
 //! `queue::MAX_BACKOFF`, `run::ASSUMED_LIMIT`, `run::BINDINGS_IN_FLIGHT`, `run::report::WAITING`.
 //!
 //! # Module order
@@ -45,37 +45,35 @@
 //! 17. `tenancy`
 
 mod api;
-mod compat;
-pub mod constraint;
+mod constraint;
 mod devices;
-pub mod explain;
-pub mod filter;
+mod explain;
+mod filter;
 mod gang;
 mod link;
-pub mod metrics;
+mod metrics;
 mod mirror;
-pub mod node;
+mod node;
 mod planner;
-pub mod pod;
-pub mod preemption;
+mod pod;
+mod preemption;
 mod preemption_state;
 pub mod profile;
-pub mod queue;
+mod queue;
 mod quota;
 mod reclaim;
 pub mod reschedule;
 mod reservation;
-pub mod resources;
-pub mod run;
+mod resources;
+mod run;
 mod sample;
-pub mod schedule;
-pub mod score;
+mod schedule;
+mod score;
 mod storage;
 pub mod tenancy;
 mod victims;
-pub mod view;
+mod view;
 
-#[expect(deprecated, reason = "a released path")]
-pub use compat::{Config, Options, run, run_with, schedule};
-pub use run::{Settings, Standby, WhyError, feasible_nodes, serve, why};
-pub use schedule::Decision;
+pub use metrics::Metrics;
+pub use pod::Unreadable;
+pub use run::{Loss, Settings, Standby, WhyError, feasible_nodes, loss, run, why};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::reservation::Reservation;
 
 pub(crate) type Reservations = BTreeMap<PodKey, Arc<Reservation>>;
@@ -38,7 +38,7 @@ pub(crate) enum Standing {
 /// A pool's request to make room for a pending pod or gang. Amounts are in the order of the pool's resources.
 #[derive(Debug)]
 pub(crate) struct Reclaim {
-    pub(crate) members: Vec<PodData>,
+    pub(crate) members: Vec<PodInfo>,
     pub(crate) standing: Standing,
     /// Room is held for it already.
     pub(crate) is_promised: bool,
@@ -86,7 +86,7 @@ impl Admission {
     /// plan does not count such a pod, so its binding would take the capacity that the evictions free.
     pub(crate) fn reclaims_for_another<'a>(
         &self,
-        pod: &PodData,
+        pod: &PodInfo,
         mut promised: impl Iterator<Item = &'a PodKey>,
     ) -> Option<&str> {
         let pool = self.namespaces.get(pod.namespace())?;
@@ -96,7 +96,7 @@ impl Admission {
     }
 
     /// Whether a pool keeps `victim` from being preempted by `pod`: the victim's replacement would reclaim its place.
-    pub(crate) fn shields(&self, victim: &PodData, pod: &PodData) -> bool {
+    pub(crate) fn shields(&self, victim: &PodInfo, pod: &PodInfo) -> bool {
         let (own, other) = (self.namespaces.get(pod.namespace()), self.namespaces.get(victim.namespace()));
         if own.is_none() || own != other || pod.namespace() == victim.namespace() {
             return false;

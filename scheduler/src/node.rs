@@ -8,23 +8,23 @@ use serde_json::Value;
 
 use crate::pod::{Unreadable, string_map};
 
-pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taint {
-    pub key: String,
-    pub value: String,
-    pub effect: String,
+pub(crate) struct Taint {
+    pub(crate) key: String,
+    pub(crate) value: String,
+    pub(crate) effect: String,
 }
 
 impl Taint {
     /// Whether it keeps away pods that do not tolerate it.
-    pub fn repels(&self) -> bool {
+    pub(crate) fn repels(&self) -> bool {
         self.effect == "NoSchedule" || self.effect == "NoExecute"
     }
 
-    pub fn is_tolerated(&self, tolerations: &[Value]) -> bool {
+    pub(crate) fn is_tolerated(&self, tolerations: &[Value]) -> bool {
         let taint = placement::Taint { key: &self.key, value: &self.value, effect: &self.effect };
         tolerations.iter().any(|own| placement::Toleration::from_json(own).tolerates(taint))
     }
@@ -32,17 +32,17 @@ impl Taint {
 
 /// The projection of a Node.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NodeInfo {
-    pub name: String,
-    pub labels: BTreeMap<String, String>,
-    pub taints: Vec<Taint>,
-    pub unschedulable: bool,
-    pub allocatable: Resources,
-    pub images: BTreeSet<String>,
+pub(crate) struct NodeInfo {
+    pub(crate) name: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) taints: Vec<Taint>,
+    pub(crate) unschedulable: bool,
+    pub(crate) allocatable: Resources,
+    pub(crate) images: BTreeSet<String>,
 }
 
 impl NodeInfo {
-    pub fn from_json(node: &Value) -> Result<Self, Unreadable> {
+    pub(crate) fn from_json(node: &Value) -> Result<Self, Unreadable> {
         let name = node.pointer("/metadata/name").and_then(Value::as_str).ok_or(Unreadable::Lacks("name"))?.to_owned();
         let list = |pointer: &str| node.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
         let text = |value: &Value, field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -64,14 +64,10 @@ impl NodeInfo {
     }
 
     /// Whether `other` offers the same to pods; images only weigh.
-    pub fn offers_as(&self, other: &Self) -> bool {
+    pub(crate) fn offers_as(&self, other: &Self) -> bool {
         self.labels == other.labels
             && self.taints == other.taints
             && self.unschedulable == other.unschedulable
             && self.allocatable == other.allocatable
-    }
-
-    pub fn zone(&self) -> Option<&str> {
-        self.labels.get(ZONE_LABEL).map(String::as_str)
     }
 }

@@ -15,23 +15,23 @@ use quorate_api::requests::{CPU, MEMORY};
 
 pub(crate) use self::domains::{Topology, confine};
 use self::trial::Trial;
-use crate::filter::RuleSet;
+use crate::filter::FilterSet;
 use crate::gang::{Member, Need};
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::schedule::{Decision, Diagnosis};
 use crate::victims::{self, LEAVING, Policy};
-use crate::view::ClusterView;
+use crate::view::View;
 
 /// Domains whose victims are compared.
 const COMPARED_DOMAINS: usize = 8;
 
 /// The scheduler's decision for one pod.
-pub(crate) type Choose<'a> = &'a mut dyn FnMut(&ClusterView, &PodData) -> Decision;
+pub(crate) type Choose<'a> = &'a mut dyn FnMut(&View, &PodInfo) -> Decision;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Claim<'a> {
     /// Pending pods.
-    pub(crate) members: &'a [PodData],
+    pub(crate) members: &'a [PodInfo],
     pub(crate) need: Need,
     pub(crate) topology: Option<Topology>,
 }
@@ -39,9 +39,9 @@ pub(crate) struct Claim<'a> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Plan {
     /// Members with their nodes, in an order in which each binding is valid.
-    pub(crate) placements: Vec<PodData>,
+    pub(crate) placements: Vec<PodInfo>,
     /// What must leave first, beside the pods that are leaving already.
-    pub(crate) victims: Vec<PodData>,
+    pub(crate) victims: Vec<PodInfo>,
 }
 
 /// Why too few members have a node.
@@ -55,21 +55,21 @@ pub(crate) struct Shortfall {
 }
 
 impl<'a> Claim<'a> {
-    pub(crate) fn all_of(members: &'a [PodData]) -> Self {
+    pub(crate) fn all_of(members: &'a [PodInfo]) -> Self {
         Self { members, need: Need::of(members.len()), topology: None }
     }
 }
 
 impl Shortfall {
     /// The rules whose change is worth another try. Other domains may have been refused by other rules.
-    pub(crate) fn rules(&self) -> RuleSet {
-        self.diagnosis.as_ref().filter(|_| self.domain.is_none()).map_or(RuleSet::ALL, |diagnosis| diagnosis.rules)
+    pub(crate) fn rules(&self) -> FilterSet {
+        self.diagnosis.as_ref().filter(|_| self.domain.is_none()).map_or(FilterSet::ALL, |diagnosis| diagnosis.rules)
     }
 }
 
 /// Places the needed members; with a `policy`, also in the place of the pods that it lets go. Leaves the view as it was.
 pub(crate) fn plan(
-    view: &mut ClusterView,
+    view: &mut View,
     claim: &Claim<'_>,
     choose: Choose<'_>,
     policy: Option<&Policy<'_>>,
@@ -88,7 +88,7 @@ pub(crate) fn plan(
     };
     let mut plans = Vec::new();
     for domain in domains::worth_trying(view, claim.members, claim.need.count, topology, policy.is_some()) {
-        let confined: Vec<PodData> = claim.members.iter().map(|pod| confine(pod, &topology.key, &domain)).collect();
+        let confined: Vec<PodInfo> = claim.members.iter().map(|pod| confine(pod, &topology.key, &domain)).collect();
         match place(view, &confined, &claim.need, choose, policy) {
             Ok(plan) => plans.push(plan),
             Err(found) if shortfall.diagnosis.is_none() || found.placed > shortfall.placed => {
@@ -105,7 +105,7 @@ pub(crate) fn plan(
 
 /// Whether earlier `placements` still hold once the pods that the policy ranks as leaving have gone. If so, the plan has
 /// these placements, and no victims but for a pool's deficit.
-pub(crate) fn confirm(view: &mut ClusterView, placements: &[PodData], policy: &Policy<'_>) -> Option<Plan> {
+pub(crate) fn confirm(view: &mut View, placements: &[PodInfo], policy: &Policy<'_>) -> Option<Plan> {
     let mut trial = Trial::new(view, Some(policy.clone()));
     for placed in placements {
         trial.clear_leaving(&placed.node_name);
@@ -116,13 +116,13 @@ pub(crate) fn confirm(view: &mut ClusterView, placements: &[PodData], policy: &P
 }
 
 fn place(
-    view: &mut ClusterView,
-    members: &[PodData],
+    view: &mut View,
+    members: &[PodInfo],
     need: &Need,
     choose: Choose<'_>,
     policy: Option<&Policy<'_>>,
 ) -> Result<Plan, Shortfall> {
-    let mut order: Vec<&PodData> = members.iter().collect();
+    let mut order: Vec<&PodInfo> = members.iter().collect();
     // Nominated members have their room already. Of the others the large ones go first, while there is most choice.
     order.sort_by_key(|pod| {
         (view.preemption.nomination(&pod.key).is_none(), Reverse((pod.requests.get(CPU), pod.requests.get(MEMORY))))
@@ -131,7 +131,7 @@ fn place(
     for pod in members.iter().filter(|_| policy.is_some()) {
         trial.withdraw(&pod.key);
     }
-    let (mut failed, mut diagnosis): (Option<&PodData>, Option<Diagnosis>) = (None, None);
+    let (mut failed, mut diagnosis): (Option<&PodInfo>, Option<Diagnosis>) = (None, None);
     for (index, pod) in order.into_iter().enumerate() {
         if left.count == 0 || members.len() - index < left.count {
             break;
@@ -147,7 +147,7 @@ fn place(
                 let rules = found.rules;
                 let first = diagnosis.get_or_insert(found);
                 if first.rules != rules {
-                    first.rules = RuleSet::ALL;
+                    first.rules = FilterSet::ALL;
                 }
                 make_room(&mut trial, pod, choose)
             }
@@ -155,7 +155,7 @@ fn place(
         failed = node.is_none().then_some(pod);
         if let Some(node_name) = node {
             left.take(&role);
-            trial.place(PodData { node_name, ..pod.clone() });
+            trial.place(PodInfo { node_name, ..pod.clone() });
         }
     }
     let plan = if left.count == 0 { trial.finish() } else { None };
@@ -163,7 +163,7 @@ fn place(
 }
 
 /// Victims on the pod's own node come before those that hold its devices on other nodes.
-fn make_room(trial: &mut Trial<'_, '_>, pod: &PodData, choose: Choose<'_>) -> Option<String> {
+fn make_room(trial: &mut Trial<'_, '_>, pod: &PodInfo, choose: Choose<'_>) -> Option<String> {
     trial.policy.as_ref()?;
     for evicts in [false, true] {
         let has_changed = trial.clear_distant_holders(pod, evicts);
@@ -179,7 +179,7 @@ fn make_room(trial: &mut Trial<'_, '_>, pod: &PodData, choose: Choose<'_>) -> Op
     None
 }
 
-fn evict_on_one_node(trial: &mut Trial<'_, '_>, pod: &PodData) -> Option<String> {
+fn evict_on_one_node(trial: &mut Trial<'_, '_>, pod: &PodInfo) -> Option<String> {
     let sequence = trial.view.preemption.victims.len() + trial.placed();
     let found = victims::select(trial.view, pod, sequence as u64, trial.policy.as_ref()?)?;
     found.victims.iter().for_each(|key| trial.evict(key));
@@ -187,7 +187,7 @@ fn evict_on_one_node(trial: &mut Trial<'_, '_>, pod: &PodData) -> Option<String>
 }
 
 /// Whether `pod` fits nowhere if `failed` does not. Labels are left out, since members often differ in an index.
-pub(crate) fn asks_the_same(failed: &PodData, pod: &PodData) -> bool {
+pub(crate) fn asks_the_same(failed: &PodInfo, pod: &PodInfo) -> bool {
     failed.requests == pod.requests
         && failed.spec == pod.spec
         && failed.devices == pod.devices

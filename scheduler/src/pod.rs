@@ -9,10 +9,8 @@ use std::sync::Arc;
 use quorate_api::requests::{AmountError, HostPort, Resources, host_ports, pod_requests};
 use serde_json::{Map, Value};
 
-pub(crate) use self::devices::{ClaimReference, ContainerRequests, PodDevices};
+pub(crate) use self::devices::{ContainerRequests, PodDevices};
 pub(crate) use self::sharing::Sharing;
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::pod::PodInfo;
 use crate::constraint::{PodAffinity, Spread, Term};
 use crate::resources::pod_assumed_requests;
 
@@ -20,7 +18,7 @@ use crate::resources::pod_assumed_requests;
 pub(crate) const PLACEHOLDER: &str = "reservation:";
 
 /// Namespace and name.
-pub type PodKey = (String, String);
+pub(crate) type PodKey = (String, String);
 
 /// Why an object of the API is not taken into the view.
 #[derive(Debug, thiserror::Error)]
@@ -35,15 +33,15 @@ pub enum Unreadable {
 
 /// Who manages a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
-    pub api_version: String,
-    pub kind: String,
-    pub name: String,
+pub(crate) struct Owner {
+    pub(crate) api_version: String,
+    pub(crate) kind: String,
+    pub(crate) name: String,
 }
 
 /// The projection of a Pod. What is in an [`Arc`] is usually equal among replicas; see [`Sharing`].
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct PodData {
+pub(crate) struct PodInfo {
     pub(crate) key: PodKey,
     pub(crate) uid: String,
     pub(crate) resource_version: String,
@@ -73,7 +71,7 @@ pub(crate) struct PodData {
     pub(crate) spec: Arc<Map<String, Value>>,
 }
 
-impl PodData {
+impl PodInfo {
     pub(crate) fn from_json(pod: &Value) -> Result<Self, Unreadable> {
         let whole = pod.as_object().ok_or(Unreadable::Lacks("fields"))?;
         let metadata = pod.get("metadata").ok_or(Unreadable::Lacks("metadata"))?;
@@ -143,14 +141,14 @@ impl PodData {
 
 impl Term {
     /// Whether the term means `pod`, whose namespace has these labels.
-    pub(crate) fn matches(&self, pod: &PodData, namespace_labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn matches(&self, pod: &PodInfo, namespace_labels: &BTreeMap<String, String>) -> bool {
         (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(namespace_labels))
             && self.selector.matches(&*pod.labels)
     }
 }
 
 /// A JSON object of strings.
-pub fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
+pub(crate) fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
     let map = value.and_then(Value::as_object);
     let pairs = map.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
     pairs.collect()
@@ -189,7 +187,7 @@ mod tests {
     #[test]
     fn only_what_rules_read_is_kept() {
         let pod = json!({"metadata": {"name": "a", "namespace": "n"}, "spec": {"containers": [{"image": "i"}], "nodeSelector": {"k": "v"}}});
-        let info = PodData::from_json(&pod).unwrap();
+        let info = PodInfo::from_json(&pod).unwrap();
         assert_eq!(Value::Object((*info.spec).clone()), json!({"nodeSelector": {"k": "v"}}));
         assert_eq!(*info.images, BTreeSet::from(["i".to_owned()]));
     }

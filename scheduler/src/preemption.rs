@@ -2,37 +2,34 @@
 
 use std::collections::BTreeMap;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::{filter::outlook, filter::outlook_everywhere, plan};
 use crate::filter::{Candidate, CycleState, Status, fit_error};
-use crate::pod::PodData;
-pub use crate::victims::Plan;
-use crate::victims::{self, LEAVING, Policy};
-use crate::view::{ClusterView, NodeRef};
+use crate::pod::PodInfo;
+use crate::victims::{self, LEAVING, Plan, Policy};
+use crate::view::{NodeRef, View};
 
 const NEVER: &str = "not eligible due to preemptionPolicy=Never.";
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 
 /// The rank of `other` as a victim of `pod`.
-pub(crate) fn rank(pod: &PodData, other: &PodData, is_leaving: bool) -> Option<i64> {
+pub(crate) fn rank(pod: &PodInfo, other: &PodInfo, is_leaving: bool) -> Option<i64> {
     (!pod.never_preempts && other.priority < pod.priority).then_some(if is_leaving { LEAVING } else { other.priority })
 }
 
 /// The victims of one pod, whatever groups and pools they are in. None if no set of lower-priority pods makes room.
-pub(crate) fn select_victims(view: &ClusterView, pod: &PodData, sequence: u64) -> Option<Plan> {
-    let rank = |other: &PodData| rank(pod, other, view.preemption.is_leaving(other));
+pub(crate) fn select_victims(view: &View, pod: &PodInfo, sequence: u64) -> Option<Plan> {
+    let rank = |other: &PodInfo| rank(pod, other, view.preemption.is_leaving(other));
     victims::select(view, pod, sequence, &Policy { spends_budgets: true, ..Policy::ranking(&rank) })
 }
 
 /// Whether the pod's earlier victims are still terminating, in which case it waits instead of preempting more.
-pub(crate) fn is_waiting(view: &ClusterView, pod: &PodData) -> bool {
+pub(crate) fn is_waiting(view: &View, pod: &PodInfo) -> bool {
     let Some(state) = view.preemption.nomination(&pod.key).and_then(|node| view.node_ref(node)) else { return false };
     state.pods.values().any(|other| other.priority < pod.priority && view.preemption.is_leaving(other))
         && CycleState::new(view, pod).filter(state).is_none_or(|status| status.is_resolvable)
 }
 
 /// What preemption has to say where something is in the way on every one of so many nodes.
-pub(crate) fn unresolvable_message(pod: &PodData, nodes: usize) -> String {
+pub(crate) fn unresolvable_message(pod: &PodInfo, nodes: usize) -> String {
     if pod.never_preempts {
         return NEVER.to_owned();
     }

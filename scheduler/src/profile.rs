@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::score::resources::{self, Fit};
-use crate::score::{PLUGINS, RESOURCES_FIT};
-use crate::view::{ClusterView, NodeRef};
+use crate::score::{RESOURCES_FIT, SCORES};
+use crate::view::{NodeRef, View};
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -27,8 +27,8 @@ pub(crate) static DEFAULT: LazyLock<Profile> = LazyLock::new(Profile::default);
 pub struct Profile {
     /// The `spec.schedulerName` of its pods.
     pub name: String,
-    /// In the order of [`PLUGINS`]; 0 disables one.
-    pub(crate) weights: [i64; PLUGINS.len()],
+    /// In the order of [`SCORES`]; 0 disables one.
+    pub(crate) weights: [i64; SCORES.len()],
     pub(crate) fit: Fit,
     /// The share of the cluster to score; chosen for each pod if absent.
     pub(crate) percentage: Option<usize>,
@@ -38,13 +38,13 @@ impl Profile {
     /// Whether it fills nodes, or has turned spreading off.
     pub fn packs(&self) -> bool {
         self.fit.packs
-            || PLUGINS.iter().zip(self.weights).any(|(score, weight)| score.name == "PodTopologySpread" && weight == 0)
+            || SCORES.iter().zip(self.weights).any(|(score, weight)| score.name == "PodTopologySpread" && weight == 0)
     }
 
     /// The weighted sum of the scores of each node.
-    pub(crate) fn score(&self, view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+    pub(crate) fn score(&self, view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
         let mut totals = vec![0; nodes.len()];
-        for (plugin, weight) in PLUGINS.iter().zip(self.weights).filter(|(_, weight)| *weight > 0) {
+        for (plugin, weight) in SCORES.iter().zip(self.weights).filter(|(_, weight)| *weight > 0) {
             let scores = match plugin.name {
                 RESOURCES_FIT => resources::allocated(&self.fit, pod, nodes),
                 _ => (plugin.score)(view, pod, nodes),
@@ -60,7 +60,7 @@ impl Profile {
 impl Default for Profile {
     fn default() -> Self {
         let fit = Fit::default();
-        Self { name: DEFAULT_NAME.to_owned(), weights: PLUGINS.map(|score| score.weight), fit, percentage: None }
+        Self { name: DEFAULT_NAME.to_owned(), weights: SCORES.map(|score| score.weight), fit, percentage: None }
     }
 }
 
@@ -101,7 +101,7 @@ fn percentage(at: &At<'_>, inherited: Option<usize>) -> Result<Option<usize>, Pr
 fn profile(at: &At<'_>, mut profile: Profile) -> Result<Profile, ProfileError> {
     at.fields(&["schedulerName", PERCENTAGE, "plugins", "pluginConfig"])?;
     profile.percentage = percentage(at, profile.percentage)?;
-    let (plugins, names) = (at.field("plugins"), PLUGINS.map(|score| score.name));
+    let (plugins, names) = (at.field("plugins"), SCORES.map(|score| score.name));
     plugins.fields(&["score"])?;
     let score = plugins.field("score");
     score.fields(&["enabled", "disabled"])?;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use quorate_env::clock::Instant;
 
-use crate::filter::RuleSet;
+use crate::filter::FilterSet;
 use crate::pod::PodKey;
 
 /// Upstream's `podInitialBackoffSeconds` and `podMaxBackoffSeconds`.
-pub const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-pub const MAX_BACKOFF: Duration = Duration::from_secs(10);
+pub(crate) const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A pod is tried again after this even if nothing changed (`podMaxInUnschedulablePodsDuration`).
-pub const MAX_UNSCHEDULABLE: Duration = Duration::from_secs(300);
+pub(crate) const MAX_UNSCHEDULABLE: Duration = Duration::from_secs(300);
 /// While so few pods are queued, trying them all is cheap, and a change ends a long back-off.
 const FEW: usize = 1000;
 
@@ -21,7 +21,7 @@ const FEW: usize = 1000;
 enum Place {
     Active(Order),
     Backoff { until: Instant },
-    Unschedulable { since: Instant, kept_by: RuleSet },
+    Unschedulable { since: Instant, kept_by: FilterSet },
 }
 
 /// Highest priority first, then first come.
@@ -35,13 +35,13 @@ struct Entry {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     entries: BTreeMap<PodKey, Entry>,
     active: BTreeSet<Order>,
     /// Those that wait, by when they are tried again whatever happens.
     due: BTreeSet<(Instant, PodKey)>,
     /// Those that wait for a change, by the rules that kept them.
-    unschedulable: BTreeMap<RuleSet, BTreeSet<PodKey>>,
+    unschedulable: BTreeMap<FilterSet, BTreeSet<PodKey>>,
     backing_off: usize,
     arrivals: u64,
 }
@@ -58,7 +58,7 @@ impl Place {
 
 impl Queue {
     /// A pending pod has appeared or changed: it is tried at once, unless it is backing off.
-    pub fn put(&mut self, key: PodKey, priority: i64) {
+    pub(crate) fn put(&mut self, key: PodKey, priority: i64) {
         match self.entries.get_mut(&key) {
             Some(entry) if matches!(entry.place, Place::Backoff { .. }) => entry.priority = priority,
             Some(_) | None => {
@@ -91,7 +91,7 @@ impl Queue {
     }
 
     /// The pod is bound, gone or no longer ours.
-    pub fn forget(&mut self, key: &PodKey) {
+    pub(crate) fn forget(&mut self, key: &PodKey) {
         self.remove(key);
     }
 
@@ -118,27 +118,34 @@ impl Queue {
     }
 
     /// The next pod to try; it is out of the queue until it is put back.
-    pub fn pop(&mut self) -> Option<(PodKey, u32)> {
+    pub(crate) fn pop(&mut self) -> Option<(PodKey, u32)> {
         let (_, _, key) = self.active.first()?.clone();
         let entry = self.remove(&key)?;
         Some((key, entry.attempts + 1))
     }
 
     /// Nothing fits: wait for a change that may turn one of the rules.
-    pub fn put_unschedulable(&mut self, key: PodKey, priority: i64, attempts: u32, kept_by: RuleSet, now: Instant) {
+    pub(crate) fn put_unschedulable(
+        &mut self,
+        key: PodKey,
+        priority: i64,
+        attempts: u32,
+        kept_by: FilterSet,
+        now: Instant,
+    ) {
         self.remove(&key);
         self.enter(key, Entry { priority, attempts, place: Place::Unschedulable { since: now, kept_by } });
     }
 
     /// An attempt failed for a passing reason (a lost race, an error): wait for a time.
-    pub fn put_backoff(&mut self, key: PodKey, priority: i64, attempts: u32, now: Instant) {
+    pub(crate) fn put_backoff(&mut self, key: PodKey, priority: i64, attempts: u32, now: Instant) {
         self.remove(&key);
         let until = now + backoff(attempts);
         self.enter(key, Entry { priority, attempts, place: Place::Backoff { until } });
     }
 
     /// Something has changed that may turn these rules: whom they kept is tried again, each pod after its back-off.
-    pub fn wake(&mut self, rules: RuleSet, now: Instant) {
+    pub(crate) fn wake(&mut self, rules: FilterSet, now: Instant) {
         let kept = self.unschedulable.iter().filter(|(kept_by, _)| kept_by.intersects(rules));
         let woken: Vec<PodKey> = kept.flat_map(|(_, keys)| keys.iter().cloned()).collect();
         let longest = if self.entries.len() <= FEW { INITIAL_BACKOFF } else { MAX_BACKOFF };
@@ -155,7 +162,7 @@ impl Queue {
     }
 
     /// Moves what has waited long enough to the front; returns when to ask again.
-    pub fn release(&mut self, now: Instant) -> Option<Instant> {
+    pub(crate) fn release(&mut self, now: Instant) -> Option<Instant> {
         loop {
             let (at, key) = self.due.first()?.clone();
             if at > now {
@@ -167,12 +174,12 @@ impl Queue {
         }
     }
 
-    pub fn has_active(&self) -> bool {
+    pub(crate) fn has_active(&self) -> bool {
         !self.active.is_empty()
     }
 
     /// Pods in the queue: to be tried, backing off, waiting for a change.
-    pub fn lengths(&self) -> (usize, usize, usize) {
+    pub(crate) fn lengths(&self) -> (usize, usize, usize) {
         (self.active.len(), self.backing_off, self.entries.len() - self.active.len() - self.backing_off)
     }
 }
@@ -209,9 +216,9 @@ mod tests {
         for (pods, wait) in [(1, INITIAL_BACKOFF), (FEW + 1, Duration::from_secs(4))] {
             let (mut queue, start) = (Queue::default(), now());
             for number in 0..pods {
-                queue.put_unschedulable(key(&number.to_string()), 0, 3, RuleSet::ALL, start);
+                queue.put_unschedulable(key(&number.to_string()), 0, 3, FilterSet::ALL, start);
             }
-            queue.wake(RuleSet::ALL, start);
+            queue.wake(FilterSet::ALL, start);
             assert_eq!(queue.pop(), None);
             assert_eq!(queue.release(start), Some(start + wait));
             assert_eq!(queue.release(start + wait), None);
@@ -222,7 +229,7 @@ mod tests {
     #[test]
     fn waiting_ends_by_itself() {
         let (mut queue, start) = (Queue::default(), now());
-        queue.put_unschedulable(key("a"), 0, 1, RuleSet::ALL, start);
+        queue.put_unschedulable(key("a"), 0, 1, FilterSet::ALL, start);
         assert_eq!(queue.release(start), Some(start + MAX_UNSCHEDULABLE));
         queue.release(start + MAX_UNSCHEDULABLE);
         assert_eq!(queue.lengths(), (1, 0, 0));
@@ -244,12 +251,12 @@ mod tests {
     fn only_what_a_change_may_help_is_woken() {
         let (mut queue, start) = (Queue::default(), now());
         let later = start + MAX_BACKOFF;
-        queue.put_unschedulable(key("ports"), 0, 1, RuleSet::new(&[Filter::NodePorts]), start);
-        queue.put_unschedulable(key("affinity"), 0, 1, RuleSet::new(&[Filter::InterPod, Filter::Taints]), start);
-        queue.wake(RuleSet::NEIGHBOURS, later);
+        queue.put_unschedulable(key("ports"), 0, 1, FilterSet::new(&[Filter::NodePorts]), start);
+        queue.put_unschedulable(key("affinity"), 0, 1, FilterSet::new(&[Filter::InterPod, Filter::Taints]), start);
+        queue.wake(FilterSet::NEIGHBOURS, later);
         assert_eq!(queue.pop(), Some((key("affinity"), 2)));
         assert_eq!((queue.pop(), queue.lengths()), (None, (0, 0, 1)));
-        queue.wake(RuleSet::FREED, later);
+        queue.wake(FilterSet::FREED, later);
         assert_eq!(queue.pop(), Some((key("ports"), 2)));
         assert_eq!(queue.lengths(), (0, 0, 0));
     }
@@ -259,10 +266,10 @@ mod tests {
         let (mut queue, start) = (Queue::default(), now());
         queue.put(key("a"), 0);
         queue.put_backoff(key("b"), 0, 1, start);
-        queue.put_unschedulable(key("c"), 0, 1, RuleSet::ALL, start);
-        queue.put_unschedulable(key("d"), 0, 1, RuleSet::new(&[Filter::NodePorts]), start);
+        queue.put_unschedulable(key("c"), 0, 1, FilterSet::ALL, start);
+        queue.put_unschedulable(key("d"), 0, 1, FilterSet::new(&[Filter::NodePorts]), start);
         assert_eq!(queue.lengths(), (1, 1, 2));
-        queue.wake(RuleSet::new(&[Filter::Taints]), start);
+        queue.wake(FilterSet::new(&[Filter::Taints]), start);
         assert_eq!(queue.lengths(), (1, 2, 1));
         for name in ["a", "b", "c", "d"] {
             queue.forget(&key(name));

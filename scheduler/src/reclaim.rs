@@ -7,20 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::link::{Loan, Reclaim, Verdict};
 use crate::planner::{self, Choose, Claim, Plan};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::victims::{LEAVING, Policy, Quota};
-use crate::view::ClusterView;
+use crate::view::View;
 
 /// The placements, and the victims, that let the claimant run. Leaves the view as it was.
 pub(crate) fn prove(
-    view: &mut ClusterView,
+    view: &mut View,
     request: &Reclaim,
     claim: &Claim<'_>,
     choose: Choose<'_>,
 ) -> Result<Plan, Verdict> {
     let nominated =
-        |pod: &PodData| Some(PodData { node_name: view.preemption.nomination(&pod.key)?.to_owned(), ..pod.clone() });
-    let earlier: Option<Vec<PodData>> = claim.members.iter().map(nominated).collect();
+        |pod: &PodInfo| Some(PodInfo { node_name: view.preemption.nomination(&pod.key)?.to_owned(), ..pod.clone() });
+    let earlier: Option<Vec<PodInfo>> = claim.members.iter().map(nominated).collect();
     // Pods outside the pool may have been preempted for it.
     let nodes = earlier.iter().flatten().filter_map(|pod| view.node(&pod.node_name));
     let preempted =
@@ -41,7 +41,7 @@ pub(crate) fn prove(
         let on_offer = request.loans.iter().zip(&offered).filter(|(_, is_offered)| **is_offered).map(|(loan, _)| loan);
         // These may have borrowed nothing themselves.
         let following: BTreeSet<&PodKey> = on_offer.clone().flat_map(|loan| loan.companions.iter().flatten()).collect();
-        let rank = |pod: &PodData| match loans.get(&pod.key) {
+        let rank = |pod: &PodInfo| match loans.get(&pod.key) {
             _ if leaving.contains(&pod.key) => Some(LEAVING),
             Some((at, uid, _)) if (offered[*at] || following.contains(&pod.key)) && *uid == pod.uid => {
                 Some(pod.priority)
@@ -60,7 +60,7 @@ pub(crate) fn prove(
     let own: BTreeSet<&PodKey> = claim.members.iter().map(|pod| &pod.key).collect();
     // The pods that its affinity names stay, and so do its own members.
     let terms = || claim.members.iter().take(1).flat_map(|pod| &pod.affinity.required);
-    let anyone = |pod: &PodData| {
+    let anyone = |pod: &PodInfo| {
         (!own.contains(&pod.key) && !terms().any(|term| term.matches(pod, &BTreeMap::new()))).then_some(LEAVING)
     };
     let fits_alone = planner::plan(view, claim, choose, Some(&Policy::ranking(&anyone))).is_ok();

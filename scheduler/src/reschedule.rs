@@ -25,14 +25,13 @@ use quorate_reflector::client::{self, Client, escape};
 use crate::api::{self, ApiError};
 use cluster::Cluster;
 pub use plan::Plan;
-pub use request::Request;
+pub use request::{Request, Schedulers};
 
 /// Plans that are made in one run, each without the controllers that the last one found unable to replace a pod.
 const MAX_PLANS: usize = 8;
 
 /// Why a run ended early. Moves that were complete by then stay.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     #[error("{0}")]
     Invalid(String),
@@ -73,7 +72,6 @@ impl Error {
 
 /// What a run reports as it goes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Progress<'a> {
     Cordoned(&'a str),
     Planned {

@@ -5,7 +5,7 @@ use quorate_reflector::client::text;
 use serde_json::{Value, json};
 
 use crate::api::key;
-use crate::pod::{PLACEHOLDER, PodData};
+use crate::pod::{PLACEHOLDER, PodInfo};
 
 /// The scheduler knows the reservation, so the pod that it is for can be evicted.
 pub(crate) const HELD: &str = "Held";
@@ -14,7 +14,7 @@ pub(crate) const NO_SCHEDULER: &str = "NoScheduler";
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Reservation {
     /// Stands for the pod to come, on its node, under a name that no pod can have.
-    pub(crate) placeholder: PodData,
+    pub(crate) placeholder: PodInfo,
     /// Kind and name.
     owner: (String, String),
     pod_name: String,
@@ -38,7 +38,7 @@ impl Reservation {
             },
         });
         Some(Self {
-            placeholder: PodData::from_json(&pod).ok()?,
+            placeholder: PodInfo::from_json(&pod).ok()?,
             owner: (text(spec, "/owner/kind").to_owned(), text(spec, "/owner/name").to_owned()),
             pod_name: text(spec, "/podName").to_owned(),
             replaces: text(spec, "/replaces").to_owned(),
@@ -48,7 +48,7 @@ impl Reservation {
     }
 
     /// As the binding's transaction judges it.
-    pub(crate) fn is_for(&self, pod: &PodData) -> bool {
+    pub(crate) fn is_for(&self, pod: &PodInfo) -> bool {
         self.placeholder.namespace() == pod.namespace()
             && pod.controller.as_ref().is_some_and(|owner| (&owner.kind, &owner.name) == (&self.owner.0, &self.owner.1))
             && (self.pod_name.is_empty() || self.pod_name == pod.key.1)

@@ -4,13 +4,13 @@ use quorate_api::requests::{AmountError, CPU, MEMORY, Resources, pod_requests_as
 use serde_json::{Map, Value};
 
 /// Upstream's `DefaultMilliCPURequest`.
-pub const ASSUMED_MILLI_CPU: i64 = 100;
+pub(crate) const ASSUMED_MILLI_CPU: i64 = 100;
 /// Upstream's `DefaultMemoryRequest`, 200 MiB.
-pub const ASSUMED_MEMORY: i64 = 200 << 20;
+pub(crate) const ASSUMED_MEMORY: i64 = 200 << 20;
 
 /// What a pod that requests `requests` counts with in scoring. Where it requests something as a whole, only what it does
 /// not request at all is assumed of its containers.
-pub fn pod_assumed_requests(pod: &Map<String, Value>, requests: &Resources) -> Result<Resources, AmountError> {
+pub(crate) fn pod_assumed_requests(pod: &Map<String, Value>, requests: &Resources) -> Result<Resources, AmountError> {
     let whole = requests_as_a_whole(pod);
     let assumed = [(CPU, ASSUMED_MILLI_CPU), (MEMORY, ASSUMED_MEMORY)];
     let assumed = assumed.into_iter().filter(|(name, _)| !whole || requests.get(name) == 0);

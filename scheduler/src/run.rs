@@ -1,4 +1,4 @@
-//! The loop: one closed list of causes, one owner of view and queue, bindings in flight beside it.
+//! The loop: one closed list of changes, one owner of view and queue, bindings in flight beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -10,18 +10,16 @@ use quorate_reflector::client::Client;
 use serde_json::Value;
 use tracing::Instrument;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::{Cause, Config, Options, run, run_with};
-use crate::filter::{Filter, RuleSet};
+use crate::filter::{Filter, FilterSet};
 use crate::link::Link;
-use crate::metrics::{Latencies, Metrics};
+use crate::metrics::Metrics;
 use crate::node::NodeInfo;
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::profile::{self, Profile};
 use crate::queue::{INITIAL_BACKOFF, Queue};
-use crate::schedule::{Decision, Diagnosis, schedule_pod};
+use crate::schedule::{Decision, Diagnosis, schedule};
 use crate::storage::Kind;
-use crate::view::{Claim, ClusterView, OwnerKind, Source};
+use crate::view::{Claim, OwnerKind, Source, View};
 
 mod bind;
 mod devices;
@@ -29,7 +27,7 @@ mod gang;
 mod loss;
 mod observe;
 mod preempt;
-pub mod report;
+mod report;
 mod requests;
 mod standby;
 mod tenancy;
@@ -51,26 +49,23 @@ pub(crate) use why::snapshot;
 pub use why::{WhyError, feasible_nodes, why};
 
 /// Bindings that may be on their way at once; more wait in the queue.
-pub const BINDINGS_IN_FLIGHT: usize = 64;
+pub(crate) const BINDINGS_IN_FLIGHT: usize = 64;
 /// Pods assumed to stand on a node before the watch has confirmed it.
-pub const ASSUMED_LIMIT: usize = 4096;
+pub(crate) const ASSUMED_LIMIT: usize = 4096;
 /// Changes that wait for the loop; the watches wait when it is full.
-const CAUSES: usize = 1024;
+const CHANGES: usize = 1024;
 /// Decisions before the loop looks at what has changed meanwhile.
 const DECISIONS_PER_TURN: usize = 64;
 /// How often the queue is looked at when nothing happens.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// Build it with [`Settings::new`], so that fields can be added.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// Acts as `system:kube-scheduler`.
     pub client: kube::Client,
     /// Names this scheduler in events. Without profiles, it schedules the pods of this `spec.schedulerName`.
     pub scheduler_name: String,
     pub metrics: Metrics,
-    pub latencies: Option<Latencies>,
     /// Whose pods are scheduled, and how.
     pub profiles: Vec<Profile>,
     /// Decide on a thread of its own, so that no decision delays a request of the API. Needs a multi-threaded runtime.
@@ -83,7 +78,7 @@ impl Settings {
     /// The default scheduler, with the default scores.
     pub fn new(client: kube::Client, metrics: Metrics) -> Self {
         let scheduler_name = profile::DEFAULT_NAME.to_owned();
-        Self { client, scheduler_name, metrics, latencies: None, profiles: Vec::new(), own_thread: false, link: None }
+        Self { client, scheduler_name, metrics, profiles: Vec::new(), own_thread: false, link: None }
     }
 }
 
@@ -97,7 +92,7 @@ impl std::fmt::Debug for Settings {
 #[derive(Debug)]
 pub(crate) enum Change {
     Node(Box<NodeInfo>),
-    Pod(Box<PodData>),
+    Pod(Box<PodInfo>),
     Namespace(String, BTreeMap<String, String>),
     /// With its selector.
     Service(PodKey, Option<Value>),
@@ -112,7 +107,7 @@ pub(crate) enum Change {
 
 /// How a binding ended.
 struct Bound {
-    pod: PodData,
+    pod: PodInfo,
     attempts: u32,
     node: String,
     outcome: Outcome,
@@ -130,16 +125,20 @@ enum Done {
     Allocated(Option<Box<devices::Refusal>>),
 }
 
-/// Schedules until the scope is cancelled.
-pub fn serve(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-    serve_from(None, settings, env, scope)
-}
-
-fn serve_from(warm: Option<Observer>, settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-    if !settings.own_thread {
-        return run_loop(warm, settings, env, scope);
-    }
+/// Schedules until the scope is cancelled. Without a standby it begins with lists.
+///
+/// Pass a standby only once [`Standby::progress`] has passed every write of earlier leaders. The profiles and metrics stay
+/// those of [`Standby::start`].
+pub fn run(settings: Settings, standby: Option<Standby>, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let warm = match standby {
+            Some(standby) => standby.take_over().await,
+            None => None,
+        };
+        if !settings.own_thread {
+            return run_loop(warm, settings, env, scope).await;
+        }
+
         // Watches and requests are spawned, so they stay on the runtime's workers.
         let runtime = tokio::runtime::Handle::current();
         quorate_env::blocking(move || runtime.block_on(run_loop(warm, settings, env, scope))).await;
@@ -172,7 +171,7 @@ fn run_loop(warm: Option<Observer>, settings: Settings, env: Env, scope: Scope) 
                 () = scope.cancelled() => return,
                 Some(input) = inbox.recv() => {
                     scheduler.receive(input);
-                    for _ in 0..CAUSES {
+                    for _ in 0..CHANGES {
                         let Ok(input) = inbox.try_recv() else { break };
                         scheduler.receive(input);
                     }
@@ -200,10 +199,10 @@ struct Scheduler {
     timing: Timing,
     env: Env,
     reporter: Reporter,
-    view: ClusterView,
+    view: View,
     queue: Queue,
     /// Pending pods of ours, as last seen.
-    pending: BTreeMap<PodKey, PodData>,
+    pending: BTreeMap<PodKey, PodInfo>,
     /// Placed in the view ahead of the watch: key → uid. Such a placement stands until the watch shows the pod with a
     /// node, or gone, or the API has said that the binding was not carried out.
     assumed: BTreeMap<PodKey, String>,
@@ -224,7 +223,7 @@ struct Scheduler {
 
 impl Scheduler {
     fn new(settings: Settings, env: Env, scope: &Scope) -> Self {
-        let Settings { client, scheduler_name, metrics, latencies, mut profiles, link, .. } = settings;
+        let Settings { client, scheduler_name, metrics, mut profiles, link, .. } = settings;
         let reporter = Reporter::start(&client, &scheduler_name, &env, scope);
         if profiles.is_empty() {
             profiles.push(Profile { name: scheduler_name, ..Profile::default() });
@@ -233,10 +232,10 @@ impl Scheduler {
             profiles,
             reporter,
             client: Client::new(client, env.clone()),
+            timing: Timing::new(metrics.clone(), env.clock.clone()),
             metrics,
-            timing: Timing::new(latencies, env.clock.clone()),
             env,
-            view: ClusterView::default(),
+            view: View::default(),
             queue: Queue::default(),
             pending: BTreeMap::new(),
             assumed: BTreeMap::new(),
@@ -260,16 +259,16 @@ impl Scheduler {
             && self.tenancy.is_listed()
     }
 
-    fn profile(&self, pod: &PodData) -> Option<&Profile> {
+    fn profile(&self, pod: &PodInfo) -> Option<&Profile> {
         self.profiles.iter().find(|profile| profile.name == pod.scheduler_name)
     }
 
-    fn is_ours(&self, pod: &PodData) -> bool {
+    fn is_ours(&self, pod: &PodInfo) -> bool {
         self.profile(pod).is_some()
     }
 
-    fn choose(&self, pod: &PodData) -> Decision {
-        schedule_pod(self.profile(pod).unwrap_or(&profile::DEFAULT), &self.view, pod, self.sequence)
+    fn choose(&self, pod: &PodInfo) -> Decision {
+        schedule(self.profile(pod).unwrap_or(&profile::DEFAULT), &self.view, pod, self.sequence)
     }
 
     fn await_lists(&mut self) {
@@ -284,35 +283,35 @@ impl Scheduler {
             && self.devices.unlisted.is_empty()
     }
 
-    fn wake(&mut self, rules: RuleSet) {
+    fn wake(&mut self, rules: FilterSet) {
         self.queue.wake(rules, self.env.clock.now());
     }
 
-    fn learn(&mut self, cause: Change) {
-        match cause {
+    fn learn(&mut self, change: Change) {
+        match change {
             Change::Node(node) => {
                 let offers = self.view.node(&node.name).is_some_and(|state| state.node.offers_as(&node));
                 self.view.put_node(*node);
                 if !offers {
-                    self.wake(RuleSet::ALL);
+                    self.wake(FilterSet::ALL);
                 }
             }
             Change::Pod(pod) => self.learn_pod(*pod),
             Change::Namespace(name, labels) => {
                 if self.view.put_namespace(&name, labels) {
-                    self.wake(RuleSet::new(&[Filter::InterPod]));
+                    self.wake(FilterSet::new(&[Filter::InterPod]));
                 }
             }
             Change::Service(key, selector) => self.view.put_service(key, selector.as_ref()),
             Change::Owner(kind, key, selector) => self.view.put_owner(kind, key, selector.as_ref()),
             Change::Claim(key, claim) => {
                 if self.view.put_claim(key, claim) {
-                    self.wake(RuleSet::new(&[Filter::Volumes]));
+                    self.wake(FilterSet::new(&[Filter::Volumes]));
                 }
             }
             Change::Class(name, waits) => {
                 if self.view.put_class(&name, waits) {
-                    self.wake(RuleSet::new(&[Filter::Volumes]));
+                    self.wake(FilterSet::new(&[Filter::Volumes]));
                 }
             }
             Change::Gone(source, key) => self.forget(source, &key),
@@ -335,7 +334,7 @@ impl Scheduler {
             Source::Nodes => {
                 self.view.remove_node(&key.1);
                 // The emptiest domain may have gone with it.
-                self.wake(RuleSet::NEIGHBOURS);
+                self.wake(FilterSet::NEIGHBOURS);
             }
             Source::Pods => self.forget_pod(key),
             Source::Namespaces => self.view.remove_namespace(&key.1),
@@ -348,7 +347,7 @@ impl Scheduler {
         }
     }
 
-    fn learn_pod(&mut self, pod: PodData) {
+    fn learn_pod(&mut self, pod: PodInfo) {
         let known = self.view.placed(&pod.key).or_else(|| self.pending.get(&pod.key));
         // Another pod of the same name: what the old one held is free.
         if known.is_some_and(|known| known.uid != pod.uid) {
@@ -384,7 +383,7 @@ impl Scheduler {
         }
     }
 
-    fn learn_placed(&mut self, pod: PodData) {
+    fn learn_placed(&mut self, pod: PodInfo) {
         self.withdraw_nomination(&pod.key);
         let confirmed = self.assumed.remove(&pod.key).is_some();
         // The watch may confirm a binding before its response has come, which then still needs the times.
@@ -393,11 +392,11 @@ impl Scheduler {
         }
         self.queue.forget(&pod.key);
         let turned = match self.view.placed(&pod.key) {
-            Some(_) if pod.finished => RuleSet::FREED,
+            Some(_) if pod.finished => FilterSet::FREED,
             Some(old) if !confirmed => turned_by(old, &pod),
-            Some(_) => RuleSet::NEIGHBOURS,
-            None if pod.finished => RuleSet::default(),
-            None => RuleSet::NEIGHBOURS,
+            Some(_) => FilterSet::NEIGHBOURS,
+            None if pod.finished => FilterSet::default(),
+            None => FilterSet::NEIGHBOURS,
         };
         if pod.finished && self.view.placed(&pod.key).is_some() {
             self.wake_for_claims_of(&pod);
@@ -419,7 +418,7 @@ impl Scheduler {
         self.view.preemption.spare(key);
         if let Some(pod) = self.view.remove_pod(key) {
             self.wake_for_claims_of(&pod);
-            self.wake(RuleSet::FREED);
+            self.wake(FilterSet::FREED);
         }
     }
 
@@ -452,7 +451,7 @@ impl Scheduler {
         }
     }
 
-    fn assume(&mut self, pod: PodData, attempts: u32, node: String) -> Option<BoxFuture<'static, Done>> {
+    fn assume(&mut self, pod: PodInfo, attempts: u32, node: String) -> Option<BoxFuture<'static, Done>> {
         // On another node than the nominated one, the pod frees the room that was held for it.
         if self.view.preemption.nomination(&pod.key) == Some(&node) {
             self.view.preemption.withdraw(&pod.key);
@@ -460,14 +459,14 @@ impl Scheduler {
         self.withdraw_nomination(&pod.key);
         self.assumed.insert(pod.key.clone(), pod.uid.clone());
         self.timing.assumed(&pod.key);
-        self.view.put_pod(PodData { node_name: node.clone(), ..pod.clone() });
+        self.view.put_pod(PodInfo { node_name: node.clone(), ..pod.clone() });
         if self.must_wait(&pod) {
             return self.bind_claims(pod, attempts, node);
         }
         Some(self.bind(pod, attempts, node))
     }
 
-    fn bind(&self, pod: PodData, attempts: u32, node: String) -> BoxFuture<'static, Done> {
+    fn bind(&self, pod: PodInfo, attempts: u32, node: String) -> BoxFuture<'static, Done> {
         let (client, claims) = (self.client.clone(), self.view.devices.writes([&pod]));
         let span = tracing::info_span!("schedule", pod = %pod.key.1, namespace = %pod.key.0, node);
         let binding = async move {
@@ -477,7 +476,7 @@ impl Scheduler {
         Box::pin(binding.instrument(span))
     }
 
-    fn refuse(&mut self, pod: PodData, attempts: u32, diagnosis: &Diagnosis) {
+    fn refuse(&mut self, pod: PodInfo, attempts: u32, diagnosis: &Diagnosis) {
         self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         self.timing.unschedulable(&pod);
         self.suspect_claims_of(&pod, true);
@@ -520,7 +519,7 @@ impl Scheduler {
     }
 
     /// Takes the pod off the node it was assumed on; false if the watch has told otherwise since.
-    fn release_assumed(&mut self, pod: &PodData) -> bool {
+    fn release_assumed(&mut self, pod: &PodInfo) -> bool {
         if self.assumed.get(&pod.key) != Some(&pod.uid) {
             return false;
         }
@@ -530,7 +529,7 @@ impl Scheduler {
         self.view.remove_pod(&pod.key);
         self.keep_promise(pod);
         self.wake_for_claims_of(pod);
-        self.wake(RuleSet::FREED);
+        self.wake(FilterSet::FREED);
         true
     }
 
@@ -543,8 +542,8 @@ impl Scheduler {
 }
 
 /// The rules that a standing pod's change from `old` may have turned.
-fn turned_by(old: &PodData, new: &PodData) -> RuleSet {
-    let mut turned = if old.labels == new.labels { RuleSet::default() } else { RuleSet::NEIGHBOURS };
+fn turned_by(old: &PodInfo, new: &PodInfo) -> FilterSet {
+    let mut turned = if old.labels == new.labels { FilterSet::default() } else { FilterSet::NEIGHBOURS };
     if old.requests != new.requests {
         turned.add(Filter::Resources);
     }

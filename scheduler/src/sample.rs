@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::profile::Profile;
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
 /// Upstream's `minFeasibleNodesToFind`. Smaller clusters are searched whole.
 const MIN_FEASIBLE: usize = 100;
@@ -13,7 +13,7 @@ const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
 /// How many feasible nodes to find. A pod with preferences gets upstream's share of the cluster, since few nodes may meet them;
 /// and so does packing, which fills one node in each sample.
-pub(crate) fn size(nodes: usize, pod: &PodData, profile: &Profile) -> usize {
+pub(crate) fn size(nodes: usize, pod: &PodInfo, profile: &Profile) -> usize {
     let has_preferences = pod.affinity.weighs() || !pod.list(&["affinity", "nodeAffinity", PREFERRED]).is_empty();
     if !has_preferences && !profile.fit.packs && profile.percentage.is_none() {
         return MIN_FEASIBLE;
@@ -24,7 +24,7 @@ pub(crate) fn size(nodes: usize, pod: &PodData, profile: &Profile) -> usize {
 
 /// Every node once. Successive sequence numbers start at successive samples, and neighbours in the order are far apart
 /// in the cluster, whose nodes are often registered zone by zone.
-pub(crate) fn order(view: &ClusterView, sequence: u64, sample: usize) -> Box<dyn Iterator<Item = NodeRef<'_>> + '_> {
+pub(crate) fn order(view: &View, sequence: u64, sample: usize) -> Box<dyn Iterator<Item = NodeRef<'_>> + '_> {
     let count = view.slots().len();
     if count <= MIN_FEASIBLE {
         return Box::new(view.node_refs());
@@ -35,7 +35,7 @@ pub(crate) fn order(view: &ClusterView, sequence: u64, sample: usize) -> Box<dyn
 }
 
 /// The one node that the pod's required affinity names, as a DaemonSet's pods do.
-pub(crate) fn named_node(pod: &PodData) -> Option<&str> {
+pub(crate) fn named_node(pod: &PodInfo) -> Option<&str> {
     let [term] = pod.list(&["affinity", "nodeAffinity", REQUIRED, "nodeSelectorTerms"]) else { return None };
     let fields = term.get("matchFields")?.as_array()?;
     let by_name = fields.iter().find(|field| field["key"] == "metadata.name" && field["operator"] == "In")?;

@@ -2,32 +2,30 @@
 
 use std::collections::BTreeMap;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::{schedule, schedule_with};
-use crate::filter::{CycleState, Filter, RuleSet, Status, fit_error};
-use crate::pod::PodData;
+use crate::filter::{CycleState, Filter, FilterSet, Status, fit_error};
+use crate::pod::PodInfo;
 use crate::profile::Profile;
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 use crate::{preemption, sample};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub(crate) enum Decision {
     Bind { node: String },
     Unschedulable(Diagnosis),
 }
 
 /// Why no node would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Diagnosis {
-    pub nodes: usize,
+pub(crate) struct Diagnosis {
+    pub(crate) nodes: usize,
     /// What is in the way whatever the node.
-    pub obstacle: Option<String>,
+    pub(crate) obstacle: Option<String>,
     /// Reason → on how many nodes.
-    pub reasons: BTreeMap<String, usize>,
+    pub(crate) reasons: BTreeMap<String, usize>,
     /// The rules that objected anywhere: only what may turn one of them is worth another try.
-    pub rules: RuleSet,
+    pub(crate) rules: FilterSet,
     /// What preemption has to say to it.
-    pub preemption: Option<String>,
+    pub(crate) preemption: Option<String>,
 }
 
 impl std::fmt::Display for Diagnosis {
@@ -46,10 +44,10 @@ impl std::fmt::Display for Diagnosis {
 }
 
 /// `sequence` takes the place of upstream's random choice among equals: it makes pods rotate over nodes of equal score.
-pub(crate) fn schedule_pod(profile: &Profile, view: &ClusterView, pod: &PodData, sequence: u64) -> Decision {
+pub(crate) fn schedule(profile: &Profile, view: &View, pod: &PodInfo, sequence: u64) -> Decision {
     let cycle = CycleState::new(view, pod);
     if let Some((rule, obstacle)) = cycle.pre_filter() {
-        return blocked(view, pod, obstacle, RuleSet::new(&[rule]));
+        return blocked(view, pod, obstacle, FilterSet::new(&[rule]));
     }
     let expected = view.preemption.nomination(&pod.key).or_else(|| sample::named_node(pod));
     if let Some(state) = expected.and_then(|name| view.node_ref(name)).filter(|state| cycle.filter(*state).is_none()) {
@@ -67,7 +65,7 @@ pub(crate) fn schedule_pod(profile: &Profile, view: &ClusterView, pod: &PodData,
         }
     }
     if let Some(error) = cycle.error() {
-        return blocked(view, pod, error.clone(), RuleSet::new(&[Filter::DeviceClaims]));
+        return blocked(view, pod, error.clone(), FilterSet::new(&[Filter::DeviceClaims]));
     }
     match best(&profile.score(view, pod, &feasible), &feasible, profile.fit.packs, sequence) {
         Some(state) => Decision::Bind { node: state.node.name.clone() },
@@ -75,21 +73,21 @@ pub(crate) fn schedule_pod(profile: &Profile, view: &ClusterView, pod: &PodData,
     }
 }
 
-fn blocked(view: &ClusterView, pod: &PodData, obstacle: String, rules: RuleSet) -> Decision {
+fn blocked(view: &View, pod: &PodInfo, obstacle: String, rules: FilterSet) -> Decision {
     let nodes = view.nodes().len();
     Decision::Unschedulable(Diagnosis {
         nodes,
         obstacle: Some(obstacle),
         reasons: BTreeMap::new(),
         // The nodes were not asked: any of them may be in the way too, once this is not.
-        rules: if nodes == 0 { RuleSet::ALL } else { rules },
+        rules: if nodes == 0 { FilterSet::ALL } else { rules },
         preemption: Some(preemption::unresolvable_message(pod, nodes)),
     })
 }
 
 fn diagnose(cycle: &CycleState<'_>, refused: &[(NodeRef<'_>, Status)]) -> Diagnosis {
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-    let mut rules = if refused.is_empty() { RuleSet::ALL } else { RuleSet::default() };
+    let mut rules = if refused.is_empty() { FilterSet::ALL } else { FilterSet::default() };
     for (_, status) in refused {
         rules.add(status.rule);
         for reason in &status.reasons {
@@ -118,8 +116,8 @@ fn best<'a>(totals: &[i64], feasible: &[NodeRef<'a>], packs: bool, sequence: u64
 }
 
 #[cfg(test)]
-fn decide(view: &ClusterView, pod: &PodData, sequence: u64) -> Decision {
-    schedule_pod(&crate::profile::DEFAULT, view, pod, sequence)
+fn decide(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
+    schedule(&crate::profile::DEFAULT, view, pod, sequence)
 }
 
 #[cfg(test)]

@@ -1,19 +1,17 @@
 //! How well a node suits a pod: each rule gives 0 to [`MAX_SCORE`], weighted as upstream's default plugins.
 
 mod devices;
-pub mod image_locality;
-pub mod interpod;
-pub mod node_affinity;
-pub mod resources;
-pub mod spread;
-pub mod taints;
+mod image_locality;
+mod interpod;
+mod node_affinity;
+pub(crate) mod resources;
+mod spread;
+mod taints;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::score::{SCORES, Score, totals};
-use crate::pod::PodData;
-use crate::view::{ClusterView, NodeRef};
+use crate::pod::PodInfo;
+use crate::view::{NodeRef, View};
 
-pub const MAX_SCORE: i64 = 100;
+pub(crate) const MAX_SCORE: i64 = 100;
 /// The rule whose strategy a profile chooses.
 pub(crate) const RESOURCES_FIT: &str = "NodeResourcesFit";
 
@@ -23,10 +21,10 @@ pub(crate) const RESOURCES_FIT: &str = "NodeResourcesFit";
 pub(crate) struct Plugin {
     pub(crate) name: &'static str,
     pub(crate) weight: i64,
-    pub(crate) score: fn(&ClusterView, &PodData, &[NodeRef<'_>]) -> Vec<i64>,
+    pub(crate) score: fn(&View, &PodInfo, &[NodeRef<'_>]) -> Vec<i64>,
 }
 
-pub(crate) const PLUGINS: [Plugin; 8] = [
+pub(crate) const SCORES: [Plugin; 8] = [
     Plugin { name: "TaintToleration", weight: 3, score: taints::score },
     Plugin { name: "NodeAffinity", weight: 2, score: node_affinity::score },
     Plugin { name: "PodTopologySpread", weight: 2, score: spread::score },

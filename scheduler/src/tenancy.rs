@@ -21,8 +21,8 @@ pub use crate::link::Link;
 use crate::link::{Admission, Reservations};
 use crate::metrics::Metrics;
 use crate::mirror::Mirror;
-use crate::reschedule::policy::{self, Schedulers};
-use crate::run::{Settings, serve};
+use crate::reschedule::{Schedulers, policy};
+use crate::run::Settings;
 
 const DEFINITIONS: Resource =
     Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition");
@@ -33,28 +33,18 @@ const START_LIMIT: Duration = Duration::from_secs(10);
 const ESTABLISH_LIMIT: Duration = Duration::from_secs(30);
 const ESTABLISH_POLL: Duration = Duration::from_millis(50);
 
-/// Build it with [`Config::new`], so that fields can be added.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Config {
     /// Holds the role `quorate:tenancy`.
     pub client: kube::Client,
-    /// The names that the linked scheduler serves; empty if none runs.
-    pub scheduler_names: Vec<String>,
-    /// Those of them whose profile does not spread pods.
-    pub packing: Vec<String>,
+    /// Those that the linked scheduler serves; none if it does not run.
+    pub schedulers: Schedulers,
     pub link: Link,
-}
-
-impl Config {
-    pub fn new(client: kube::Client, scheduler_names: Vec<String>, link: Link) -> Self {
-        Self { client, scheduler_names, packing: Vec::new(), link }
-    }
 }
 
 impl std::fmt::Debug for Config {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Config").field("scheduler_names", &self.scheduler_names).finish_non_exhaustive()
+        f.debug_struct("Config").field("schedulers", &self.schedulers).finish_non_exhaustive()
     }
 }
 
@@ -88,7 +78,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                         link.reserve(Reservations::new());
                     }
                 } else if !running.contains_key(plural) {
-                    let (client, part, names) = (client.clone(), scope.child(plural), config.scheduler_names.clone());
+                    let (client, part, names) = (client.clone(), scope.child(plural), config.schedulers.names.clone());
                     let controller: BoxFuture<'static, ()> = if resource == POOLS {
                         if names.is_empty() {
                             plan_without_scheduler(&config, client.env(), &part);
@@ -97,8 +87,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                     } else if resource == RESERVATIONS {
                         Box::pin(reservations::run(client, link, names, part.clone()))
                     } else {
-                        let schedulers = Schedulers { names, packing: config.packing.clone() };
-                        Box::pin(policy::run(client, schedulers, part.clone()))
+                        Box::pin(policy::run(client, config.schedulers.clone(), part.clone()))
                     };
                     part.spawn_until_cancelled(plural, controller);
                     running.insert(plural.to_owned(), part);
@@ -113,7 +102,7 @@ fn plan_without_scheduler(config: &Config, env: &Env, scope: &Scope) {
     let Ok(metrics) = Metrics::register(&prometheus::Registry::new()) else { return };
     let (scheduler_name, link) = (String::new(), Some(config.link.clone()));
     let settings = Settings { scheduler_name, link, ..Settings::new(config.client.clone(), metrics) };
-    scope.spawn("planner", serve(settings, env.clone(), scope.child("planner")));
+    scope.spawn("planner", crate::run::run(settings, None, env.clone(), scope.child("planner")));
 }
 
 fn is_established(definition: &Value) -> bool {
@@ -122,7 +111,6 @@ fn is_established(definition: &Value) -> bool {
 
 /// A feature with an API of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     QuotaPools,
     Rescheduler,

@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use quorate_api::requests::{CPU, MEMORY};
 
 use crate::filter::{Candidate, CycleState};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::sample;
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
 /// The search stops at this many candidate nodes, unless all of them break a budget (upstream's `minCandidateNodesAbsolute`).
 const CANDIDATES: usize = 100;
@@ -18,12 +18,12 @@ const CANDIDATES: usize = 100;
 pub(crate) const LEAVING: i64 = i64::MIN;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    pub node: String,
+pub(crate) struct Plan {
+    pub(crate) node: String,
     /// The most important first.
-    pub victims: Vec<PodKey>,
+    pub(crate) victims: Vec<PodKey>,
     /// How many of the victims a disruption budget does not allow.
-    pub violations: usize,
+    pub(crate) violations: usize,
 }
 
 /// Upstream's order of candidates, the best first: budget violations, the highest rank, the sum of ranks, the number of
@@ -34,7 +34,7 @@ type Cost = (usize, i64, i128, usize, usize, Reverse<Timestamp>);
 #[derive(Clone)]
 pub(crate) struct Policy<'a> {
     /// None for a pod that must stay. Lower ranks leave first.
-    pub(crate) rank: &'a dyn Fn(&PodData) -> Option<i64>,
+    pub(crate) rank: &'a dyn Fn(&PodInfo) -> Option<i64>,
     /// The pods that leave whenever this one does.
     pub(crate) companions: &'a dyn Fn(&PodKey) -> Option<&'a BTreeSet<PodKey>>,
     pub(crate) spends_budgets: bool,
@@ -55,12 +55,12 @@ pub(crate) struct Quota<'a> {
 
 impl<'a> Policy<'a> {
     /// For pods that leave by themselves, or one by one and by other rules.
-    pub(crate) fn ranking(rank: &'a dyn Fn(&PodData) -> Option<i64>) -> Self {
+    pub(crate) fn ranking(rank: &'a dyn Fn(&PodInfo) -> Option<i64>) -> Self {
         Self { rank, companions: &|_| None, spends_budgets: false, quota: None }
     }
 
     /// `victims`, followed by their companions.
-    pub(crate) fn whole<'v>(&self, view: &'v ClusterView, victims: &[&'v PodData]) -> Vec<&'v PodData> {
+    pub(crate) fn whole<'v>(&self, view: &'v View, victims: &[&'v PodInfo]) -> Vec<&'v PodInfo> {
         let mut all = victims.to_vec();
         let mut seen: BTreeSet<&PodKey> = victims.iter().map(|victim| &victim.key).collect();
         let mut groups: Vec<_> = victims.iter().filter_map(|victim| (self.companions)(&victim.key)).collect();
@@ -70,7 +70,7 @@ impl<'a> Policy<'a> {
         all
     }
 
-    pub(crate) fn allows(&self, victims: &[&PodData]) -> bool {
+    pub(crate) fn allows(&self, victims: &[&PodInfo]) -> bool {
         let Some(quota) = &self.quota else { return true };
         let mut left = quota.allowance.clone();
         for victim in victims {
@@ -80,7 +80,7 @@ impl<'a> Policy<'a> {
     }
 
     /// Counts a victim in (1) or out (-1).
-    pub(crate) fn spend(&mut self, victim: &PodData, times: i64) {
+    pub(crate) fn spend(&mut self, victim: &PodInfo, times: i64) {
         if let Some(quota) = &mut self.quota {
             let amounts = (quota.amounts)(&victim.key);
             subtract(quota.allowance.get_mut(victim.namespace()), amounts, times);
@@ -100,7 +100,7 @@ fn subtract(total: Option<&mut Vec<i64>>, amounts: &[i64], times: i64) {
 }
 
 /// The best node for a pod that fits nowhere. Companions count in the cost, but are not listed.
-pub(crate) fn select(view: &ClusterView, pod: &PodData, sequence: u64, policy: &Policy<'_>) -> Option<Plan> {
+pub(crate) fn select(view: &View, pod: &PodInfo, sequence: u64, policy: &Policy<'_>) -> Option<Plan> {
     let cycle = CycleState::new(view, pod);
     if cycle.pre_filter().is_some() {
         return None;
@@ -126,13 +126,13 @@ pub(crate) fn on_node(cycle: &CycleState<'_>, node: NodeRef<'_>, policy: &Policy
 
 fn search<'a>(cycle: &CycleState<'a>, node: NodeRef<'a>, policy: &Policy<'_>) -> Option<(Cost, Plan)> {
     let view = cycle.view;
-    let mut pods: Vec<&PodData> = node.state.pods.values().filter(|other| (policy.rank)(other).is_some()).collect();
+    let mut pods: Vec<&PodInfo> = node.state.pods.values().filter(|other| (policy.rank)(other).is_some()).collect();
     if pods.is_empty() || !cycle.filter(node)?.is_resolvable {
         return None;
     }
-    let weight = |pod: &PodData| Reverse(((policy.rank)(pod), (policy.companions)(&pod.key).map_or(0, BTreeSet::len)));
+    let weight = |pod: &PodInfo| Reverse(((policy.rank)(pod), (policy.companions)(&pod.key).map_or(0, BTreeSet::len)));
     pods.sort_by_cached_key(|pod| (weight(pod), started(view, pod)));
-    let attempt = |pods: &[&'a PodData]| rate(cycle, node, policy, reprieve(cycle, node, policy, pods)?);
+    let attempt = |pods: &[&'a PodInfo]| rate(cycle, node, policy, reprieve(cycle, node, policy, pods)?);
     let mut best = attempt(&pods);
     // The youngest pods may be many small ones where one large one would do.
     if best.as_ref().is_none_or(|(cost, _)| cost.3 > 1) && pods.iter().any(|pod| pod.requests != pods[0].requests) {
@@ -144,10 +144,10 @@ fn search<'a>(cycle: &CycleState<'a>, node: NodeRef<'a>, policy: &Policy<'_>) ->
         return best;
     }
     // Only as many as their tenants can spare, and none that the pod must run beside.
-    let is_wanted = |other: &PodData| {
+    let is_wanted = |other: &PodInfo| {
         cycle.pod.affinity.required.iter().any(|term| term.matches(other, view.namespace_labels(other.namespace())))
     };
-    let mut some: Vec<&PodData> = Vec::new();
+    let mut some: Vec<&PodInfo> = Vec::new();
     for other in pods.into_iter().rev().filter(|other| !is_wanted(other)) {
         some.insert(0, other);
         if !policy.allows(&policy.whole(view, &some)) {
@@ -157,12 +157,12 @@ fn search<'a>(cycle: &CycleState<'a>, node: NodeRef<'a>, policy: &Policy<'_>) ->
     attempt(&some)
 }
 
-fn started(view: &ClusterView, pod: &PodData) -> Timestamp {
+fn started(view: &View, pod: &PodInfo) -> Timestamp {
     view.preemption.started.get(&pod.key).copied().unwrap_or(Timestamp::MAX)
 }
 
 /// How much `pod` has of what `claimant` requests, the scarcer resources first.
-fn size(pod: &PodData, claimant: &PodData) -> [i64; 3] {
+fn size(pod: &PodInfo, claimant: &PodInfo) -> [i64; 3] {
     let others = claimant.requests.iter().filter(|(name, _)| name.contains('/'));
     let others = others.map(|(name, _)| pod.requests.get(name)).fold(0, i64::saturating_add);
     [others, pod.requests.get(CPU), pod.requests.get(MEMORY)]
@@ -173,8 +173,8 @@ fn reprieve<'a>(
     original: &CycleState<'a>,
     node: NodeRef<'a>,
     policy: &Policy<'_>,
-    pods: &[&'a PodData],
-) -> Option<Vec<&'a PodData>> {
+    pods: &[&'a PodInfo],
+) -> Option<Vec<&'a PodInfo>> {
     let (mut cycle, mut emptied) = (original.clone(), Candidate::of(node));
     for other in pods {
         emptied.remove(other);
@@ -183,9 +183,9 @@ fn reprieve<'a>(
     if cycle.filter_candidate(&emptied).is_some() {
         return None;
     }
-    let (mut victims, staying): (Vec<&PodData>, Vec<_>) =
+    let (mut victims, staying): (Vec<&PodInfo>, Vec<_>) =
         pods.iter().partition(|pod| (policy.rank)(pod) == Some(LEAVING));
-    let mut order: Vec<(bool, &PodData)> =
+    let mut order: Vec<(bool, &PodInfo)> =
         protected(original.view, policy, &staying).into_iter().zip(staying).collect();
     order.sort_by_key(|(is_protected, _)| !is_protected);
     for (_, other) in order {
@@ -205,12 +205,12 @@ fn rate<'a>(
     cycle: &CycleState<'a>,
     node: NodeRef<'_>,
     policy: &Policy<'_>,
-    mut victims: Vec<&'a PodData>,
+    mut victims: Vec<&'a PodInfo>,
 ) -> Option<(Cost, Plan)> {
-    let (view, rank) = (cycle.view, |pod: &PodData| (policy.rank)(pod).unwrap_or(LEAVING));
+    let (view, rank) = (cycle.view, |pod: &PodInfo| (policy.rank)(pod).unwrap_or(LEAVING));
     victims.sort_by_cached_key(|pod| (Reverse(rank(pod)), started(view, pod)));
     let first = *victims.first()?;
-    let staying: Vec<&PodData> = victims.iter().copied().filter(|pod| rank(pod) != LEAVING).collect();
+    let staying: Vec<&PodInfo> = victims.iter().copied().filter(|pod| rank(pod) != LEAVING).collect();
     let mut all = policy.whole(view, &staying);
     all.retain(|pod| rank(pod) != LEAVING);
     if !policy.allows(&all) {
@@ -228,7 +228,7 @@ fn rate<'a>(
 }
 
 /// For each pod, whether deleting it after those before it would exceed a budget.
-pub(crate) fn protected(view: &ClusterView, policy: &Policy<'_>, pods: &[&PodData]) -> Vec<bool> {
+pub(crate) fn protected(view: &View, policy: &Policy<'_>, pods: &[&PodInfo]) -> Vec<bool> {
     let mut left: BTreeMap<&PodKey, i64> = BTreeMap::new();
     let mut verdicts = Vec::new();
     for pod in pods {

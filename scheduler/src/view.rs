@@ -16,12 +16,10 @@ use serde_json::Value;
 use self::row::{Names, Row, image_name};
 use self::selection::{Selection, Selections};
 use self::tally::{Held, Index, Place, Query, Tally};
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::view::{NodeState, View};
 use crate::constraint::selector;
 use crate::devices::Devices;
 use crate::node::NodeInfo;
-use crate::pod::{Owner, PodData, PodKey, string_map};
+use crate::pod::{Owner, PodInfo, PodKey, string_map};
 use crate::preemption_state::PreemptionState;
 use crate::storage::{Storage, class_of};
 
@@ -31,14 +29,14 @@ static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
 /// A node and what stands on it.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeEntry {
+pub(crate) struct NodeState {
     pub(crate) node: NodeInfo,
-    pub(crate) pods: BTreeMap<PodKey, PodData>,
+    pub(crate) pods: BTreeMap<PodKey, PodInfo>,
     pub(crate) requested: Resources,
     pub(crate) assumed_requested: Resources,
 }
 
-impl NodeEntry {
+impl NodeState {
     fn new(node: NodeInfo) -> Self {
         let (requested, assumed_requested) = (Resources::default(), Resources::default());
         Self { node, pods: BTreeMap::new(), requested, assumed_requested }
@@ -52,14 +50,14 @@ impl NodeEntry {
         self.node.allocatable.get(resource) - self.requested.get(resource)
     }
 
-    pub(crate) fn put(&mut self, pod: PodData) {
+    pub(crate) fn put(&mut self, pod: PodInfo) {
         self.take(&pod.key);
         self.requested.add(&pod.requests);
         self.assumed_requested.add(&pod.assumed_requests);
         self.pods.insert(pod.key.clone(), pod);
     }
 
-    pub(crate) fn take(&mut self, key: &PodKey) -> Option<PodData> {
+    pub(crate) fn take(&mut self, key: &PodKey) -> Option<PodInfo> {
         let pod = self.pods.remove(key)?;
         self.requested.subtract(&pod.requests);
         self.assumed_requested.subtract(&pod.assumed_requests);
@@ -70,25 +68,24 @@ impl NodeEntry {
 /// A node with its row, as filters and scores take it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeRef<'a> {
-    pub(crate) state: &'a NodeEntry,
+    pub(crate) state: &'a NodeState,
     pub(crate) row: &'a Row,
-    /// `None` for a node that is not the view's own.
-    pub(crate) slot: Option<usize>,
+    pub(crate) slot: usize,
 }
 
 impl std::ops::Deref for NodeRef<'_> {
-    type Target = NodeEntry;
+    type Target = NodeState;
 
-    fn deref(&self) -> &NodeEntry {
+    fn deref(&self) -> &NodeState {
         self.state
     }
 }
 
 /// All nodes by name, each with its pods.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ClusterView {
+pub(crate) struct View {
     /// Dense, so that a sample can start anywhere.
-    slots: Vec<NodeEntry>,
+    slots: Vec<NodeState>,
     /// One for each slot.
     rows: Vec<Row>,
     pub(crate) names: Names,
@@ -100,9 +97,7 @@ pub(crate) struct ClusterView {
     /// Where each occupying pod stands.
     places: BTreeMap<PodKey, String>,
     /// Pods on nodes that are not known (yet).
-    homeless: BTreeMap<String, BTreeMap<PodKey, PodData>>,
-    /// Occupying pods that say something about other pods.
-    affine: BTreeSet<PodKey>,
+    homeless: BTreeMap<String, BTreeMap<PodKey, PodInfo>>,
     /// The labels of each namespace.
     namespaces: BTreeMap<String, BTreeMap<String, String>>,
     /// The selector of each service that has one.
@@ -120,17 +115,17 @@ pub(crate) struct ClusterView {
 
 /// A volume claim as pods see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Claim {
-    pub bound: bool,
+pub(crate) struct Claim {
+    pub(crate) bound: bool,
     /// The volume that it was bound to and that is no more.
-    pub lost: Option<String>,
-    pub deleting: bool,
-    pub class: Option<String>,
+    pub(crate) lost: Option<String>,
+    pub(crate) deleting: bool,
+    pub(crate) class: Option<String>,
 }
 
 /// The controllers whose pods are spread by their selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OwnerKind {
+pub(crate) enum OwnerKind {
     ReplicationController,
     ReplicaSet,
     StatefulSet,
@@ -138,7 +133,7 @@ pub enum OwnerKind {
 
 /// What the view is fed from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub(crate) enum Source {
     Nodes,
     Pods,
     Namespaces,
@@ -149,7 +144,7 @@ pub enum Source {
 }
 
 impl Claim {
-    pub fn from_json(claim: &Value) -> Self {
+    pub(crate) fn from_json(claim: &Value) -> Self {
         let text = |pointer: &str| claim.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
         let (phase, volume) = (text("/status/phase"), text("/spec/volumeName"));
         let completed = claim.pointer("/metadata/annotations").and_then(|own| own.get(BIND_COMPLETED)).is_some();
@@ -163,7 +158,7 @@ impl Claim {
 }
 
 impl Source {
-    pub const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Nodes,
         Self::Pods,
         Self::Namespaces,
@@ -187,21 +182,21 @@ impl OwnerKind {
     }
 }
 
-impl ClusterView {
-    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeEntry> {
+impl View {
+    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeState> {
         self.nodes.values().map(|slot| &self.slots[*slot])
     }
 
-    pub(crate) fn slots(&self) -> &[NodeEntry] {
+    pub(crate) fn slots(&self) -> &[NodeState] {
         &self.slots
     }
 
-    pub(crate) fn node(&self, name: &str) -> Option<&NodeEntry> {
+    pub(crate) fn node(&self, name: &str) -> Option<&NodeState> {
         self.nodes.get(name).map(|slot| &self.slots[*slot])
     }
 
     pub(crate) fn at(&self, slot: usize) -> NodeRef<'_> {
-        NodeRef { state: &self.slots[slot], row: &self.rows[slot], slot: Some(slot) }
+        NodeRef { state: &self.slots[slot], row: &self.rows[slot], slot }
     }
 
     pub(crate) fn node_ref(&self, name: &str) -> Option<NodeRef<'_>> {
@@ -213,7 +208,7 @@ impl ClusterView {
         self.nodes.values().map(|slot| self.at(*slot))
     }
 
-    pub(crate) fn selection(&self, pod: &PodData) -> Option<Selection> {
+    pub(crate) fn selection(&self, pod: &PodInfo) -> Option<Selection> {
         self.selections.of(pod, self.slots.len())
     }
 
@@ -234,7 +229,7 @@ impl ClusterView {
         // Before the old node's strings are released, so that those that stay keep their symbols.
         self.names.count(&node, 1);
         let Some(slot) = self.nodes.get(&node.name).copied() else {
-            let mut state = NodeEntry::new(node);
+            let mut state = NodeState::new(node);
             for pod in self.homeless.remove(&state.node.name).unwrap_or_default().into_values() {
                 state.put(pod);
             }
@@ -288,7 +283,7 @@ impl ClusterView {
 
     /// Records what a pod occupies: nothing once it has finished or before it has a node. A pending pod that is
     /// given a node here also takes devices there.
-    pub(crate) fn put_pod(&mut self, pod: PodData) {
+    pub(crate) fn put_pod(&mut self, pod: PodInfo) {
         self.take_pod(&pod.key);
         let occupies = !pod.node_name.is_empty() && !pod.finished;
         if occupies && pod.devices.is_some() {
@@ -303,9 +298,6 @@ impl ClusterView {
             return;
         }
         self.places.insert(pod.key.clone(), pod.node_name.clone());
-        if !pod.affinity.is_empty() {
-            self.affine.insert(pod.key.clone());
-        }
         match self.nodes.get(&pod.node_name) {
             Some(slot) => {
                 let (state, labels) = (&mut self.slots[*slot], self.namespaces.get(pod.namespace()));
@@ -320,14 +312,13 @@ impl ClusterView {
         }
     }
 
-    pub(crate) fn remove_pod(&mut self, key: &PodKey) -> Option<PodData> {
+    pub(crate) fn remove_pod(&mut self, key: &PodKey) -> Option<PodInfo> {
         self.devices.remove_pod(key);
         self.take_pod(key)
     }
 
-    fn take_pod(&mut self, key: &PodKey) -> Option<PodData> {
+    fn take_pod(&mut self, key: &PodKey) -> Option<PodInfo> {
         let place = self.places.remove(key)?;
-        self.affine.remove(key);
         match self.nodes.get(&place) {
             Some(slot) => {
                 let (state, labels) = (&mut self.slots[*slot], self.namespaces.get(&key.0));
@@ -358,20 +349,12 @@ impl ClusterView {
     }
 
     /// An occupying pod as last put.
-    pub(crate) fn placed(&self, key: &PodKey) -> Option<&PodData> {
+    pub(crate) fn placed(&self, key: &PodKey) -> Option<&PodInfo> {
         let place = self.places.get(key)?;
         match self.node(place) {
             Some(state) => state.pods.get(key),
             None => self.homeless.get(place)?.get(key),
         }
-    }
-
-    /// The occupying pods that say something about other pods, with their known nodes.
-    pub(crate) fn affine_pods(&self) -> impl Iterator<Item = (&PodData, &NodeInfo)> {
-        self.affine.iter().filter_map(|key| {
-            let state = self.node(self.places.get(key)?)?;
-            Some((state.pods.get(key)?, &state.node))
-        })
     }
 
     pub(crate) fn namespace_labels(&self, namespace: &str) -> &BTreeMap<String, String> {
@@ -444,7 +427,7 @@ impl ClusterView {
 
     /// What pods of the pod's sort have in common: the selectors of the services that select it and of its owner
     /// (upstream's `DefaultSelector`). Selects everything if there are none.
-    pub(crate) fn default_selector(&self, pod: &PodData) -> LabelSelector {
+    pub(crate) fn default_selector(&self, pod: &PodInfo) -> LabelSelector {
         let first = (pod.namespace().to_owned(), String::new());
         let services = self.services.range(first..).take_while(|((namespace, _), _)| namespace == pod.namespace());
         let selecting = services.filter(|(_, own)| own.iter().all(|(key, value)| pod.labels.get(key) == Some(value)));
@@ -473,19 +456,19 @@ mod tests {
             .unwrap()
     }
 
-    fn pod(name: &str, node: &str, phase: &str) -> PodData {
+    fn pod(name: &str, node: &str, phase: &str) -> PodInfo {
         let containers = [json!({"resources": {"requests": {"cpu": "1"}}})];
         let pod = json!({"metadata": {"name": name}, "spec": {"nodeName": node, "containers": containers}, "status": {"phase": phase}});
-        PodData::from_json(&pod).unwrap()
+        PodInfo::from_json(&pod).unwrap()
     }
 
     #[test]
     fn pods_occupy_their_node_until_they_end() {
-        let mut view = ClusterView::default();
+        let mut view = View::default();
         view.put_pod(pod("early", "n", "Running"));
         view.put_node(node("n"));
         view.put_pod(pod("late", "n", "Pending"));
-        let free = |view: &ClusterView| (view.node("n").unwrap().free(CPU), view.node("n").unwrap().free(PODS));
+        let free = |view: &View| (view.node("n").unwrap().free(CPU), view.node("n").unwrap().free(PODS));
         assert_eq!(free(&view), (2000, 0));
         view.put_pod(pod("late", "n", "Succeeded"));
         assert_eq!(free(&view), (3000, 1));

@@ -42,11 +42,13 @@ pub(crate) fn run(flags: &Console) -> anyhow::Result<()> {
     logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on_all(async {
         let path = flags.kubeconfig.as_deref();
-        let mut config = quorate_console::Config::new(command::token::configure(path).await?, flags.listen, explain);
-        config.namespace.clone_from(&flags.namespace);
-        if let Some(context) = flags::kubeconfig::load(path)?.current_context {
-            config.title = context;
-        }
+        let config = quorate_console::Config {
+            cluster: command::token::configure(path).await?,
+            listen: flags.listen,
+            explain,
+            title: flags::kubeconfig::load(path)?.current_context,
+            namespace: flags.namespace.clone(),
+        };
         let (env, scope) = (Env::real(), Scope::root("console"));
         let url = quorate_console::start(config, &env, &scope).await?;
         command::print(&format!("{url}\n"))?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args, value_parser};
 use quorate_env::Env;
-use quorate_scheduler::reschedule::{self, Progress, Request};
+use quorate_scheduler::reschedule::{self, Progress, Request, Schedulers};
 use serde_json::{Map, Value, json};
 
 use crate::flags::commands::{Client, Output};
@@ -105,8 +105,8 @@ impl Reschedule {
 }
 
 pub(crate) fn run(flags: &Reschedule) -> anyhow::Result<()> {
-    let request = Request::from_json(&flags.spec()?, flags.scheduler_names.clone())?
-        .with_packing(flags.packing_schedulers.clone());
+    let schedulers = Schedulers { names: flags.scheduler_names.clone(), packing: flags.packing_schedulers.clone() };
+    let request = Request::from_json(&flags.spec()?, schedulers)?;
     command::block_on(async {
         let cluster = Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
         let (client, _ca) = command::token::connect(&cluster).await?;
@@ -132,6 +132,5 @@ fn line(progress: &Progress<'_>) -> String {
             format!("{plan}Planned in {planning:.2} s; the cluster was read in {reading:.2} s.\n")
         }
         Progress::Moved { pod, node } => format!("{pod} moved to {node}\n"),
-        _ => String::new(),
     }
 }

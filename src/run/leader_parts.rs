@@ -12,7 +12,7 @@ use quorate_controllers::{Informers, MemberClusters, Selection};
 use quorate_env::{Backoff, Env, Scope};
 use quorate_federation::{hub, member};
 use quorate_raft_store::{Leadership, Store};
-use quorate_scheduler::metrics::Latencies;
+use quorate_scheduler::reschedule::Schedulers;
 use quorate_scheduler::{Standby, tenancy};
 use tokio::sync::watch;
 
@@ -65,11 +65,10 @@ impl LeaderParts {
 #[derive(Clone)]
 struct Parts {
     server: Server,
-    scheduler: Option<quorate_scheduler::metrics::Metrics>,
-    latencies: Latencies,
+    scheduler: Option<quorate_scheduler::Metrics>,
     clients: ClientMetrics,
     profiles: Vec<quorate_scheduler::profile::Profile>,
-    controllers: Option<quorate_controllers::metrics::Metrics>,
+    controllers: Option<quorate_controllers::Metrics>,
     selection: Selection,
     cluster_ca_pem: String,
     /// Present on a hub.
@@ -99,13 +98,10 @@ pub(crate) fn start(
         server: server.clone(),
         profiles: crate::flags::scheduler::profiles(flags)?,
         scheduler: (with(Part::Scheduler) && !flags.hub)
-            .then(|| quorate_scheduler::metrics::Metrics::register(metrics))
+            .then(|| quorate_scheduler::Metrics::register(metrics))
             .transpose()?,
-        controllers: with(Part::Controllers)
-            .then(|| quorate_controllers::metrics::Metrics::register(metrics))
-            .transpose()?,
+        controllers: with(Part::Controllers).then(|| quorate_controllers::Metrics::register(metrics)).transpose()?,
         selection: flags.controllers.clone().unwrap_or_default(),
-        latencies: Latencies::register(metrics)?,
         clients: ClientMetrics::register(metrics, env.clock.clone())?,
         hub_metrics: HubMetrics::register(metrics)?,
         is_rehearsal: flags.backup.rehearsal.is_some(),
@@ -221,10 +217,8 @@ impl Parts {
 
     fn scheduler_settings(&self, client: impl FnOnce() -> kube::Client) -> Option<quorate_scheduler::Settings> {
         let metrics = self.scheduler.clone()?;
-        let mut settings = quorate_scheduler::Settings::new(client(), metrics);
-        settings.latencies = Some(self.latencies.clone());
-        (settings.profiles, settings.own_thread) = (self.profiles.clone(), true);
-        Some(settings)
+        let defaults = quorate_scheduler::Settings::new(client(), metrics);
+        Some(quorate_scheduler::Settings { profiles: self.profiles.clone(), own_thread: true, ..defaults })
     }
 
     fn start(&self, fence: &Fence, warm: Option<Warm>, scope: &Scope) {
@@ -233,32 +227,32 @@ impl Parts {
         let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
         if let Some(mut settings) = self.scheduler_settings(|| self.client(SCHEDULER, identity, fence)) {
             settings.link = link;
-            let (env, part) = (self.env.clone(), scope.child("scheduler"));
-            let serving = match standby {
-                Some(standby) => standby.serve(settings, env, part),
-                None => quorate_scheduler::serve(settings, env, part),
-            };
-            scope.spawn_lasting("scheduler", serving);
+            let scheduler = quorate_scheduler::run(settings, standby, self.env.clone(), scope.child("scheduler"));
+            scope.spawn_lasting("scheduler", scheduler);
         }
         if let Some(metrics) = self.controllers.clone() {
             let (parts, own_fence, signer) = (self.clone(), fence.clone(), self.server.clone());
-            let mut settings = quorate_controllers::Settings::new(
-                self.client(CONTROLLERS, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
-                Arc::new(move |name| parts.client(CONTROLLERS, Identity::controller(name), &own_fence)),
-                Arc::new(move |of| legacy_tokens::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
-                metrics,
-                self.cluster_ca_pem.clone(),
-            );
-            (settings.is_hub, settings.informers) = (self.hub.is_some(), informers);
             let known = autoscaled.clone();
             let clusters: MemberClusters = Arc::new(move |namespace, name| known.clusters(namespace, name));
-            settings.member_clusters = settings.is_hub.then_some(clusters);
-            settings.without_local_storage = self.without_local_storage;
-            settings.load_balancer_nodes = self.load_balancer_nodes;
-            settings.zone_failover = self.zone_failover;
-            settings.node_grace = self.node_grace;
-            settings.without_forced_detach = self.without_forced_detach;
-            settings.selection = self.selection.clone();
+            let settings = quorate_controllers::Settings {
+                client: self.client(CONTROLLERS, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
+                client_for: Arc::new(move |name| parts.client(CONTROLLERS, Identity::controller(name), &own_fence)),
+                sign_token: Arc::new(move |of| {
+                    legacy_tokens::issue(&signer, of.namespace, of.secret, of.account, of.uid)
+                }),
+                metrics,
+                cluster_ca_pem: self.cluster_ca_pem.clone(),
+                node_grace: self.node_grace,
+                is_hub: self.hub.is_some(),
+                member_clusters: self.hub.is_some().then_some(clusters),
+                without_local_storage: self.without_local_storage,
+                load_balancer_nodes: self.load_balancer_nodes,
+                zone_failover: self.zone_failover,
+                without_forced_detach: self.without_forced_detach,
+                informers,
+                selection: self.selection.clone(),
+            };
+
             let part = scope.child("controllers");
             if self.selection.includes("certificatesigningrequest") {
                 quorate_apiserver::signers::start(&self.server, fence, &part);
@@ -269,7 +263,7 @@ impl Parts {
             if let Some(backups) = self.volume_backups.as_ref().filter(|_| self.selection.includes("volume-backup")) {
                 backups.lead(&self.server, fence, &part);
             }
-            scope.spawn_lasting("controllers", quorate_controllers::run_controllers(settings, self.env.clone(), part));
+            scope.spawn_lasting("controllers", quorate_controllers::run(settings, self.env.clone(), part));
         }
         // A rehearsal has production's credentials for the member clusters.
         if !self.is_rehearsal {
@@ -283,10 +277,12 @@ impl Parts {
             return None;
         }
         let client = self.client(TENANCY, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
-        let names = self.profiles.iter().map(|profile| profile.name.clone()).collect();
-        let mut config = tenancy::Config::new(client, names, tenancy::Link::default());
-        config.packing = self.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect();
-        let link = config.link.clone();
+        let schedulers = Schedulers {
+            names: self.profiles.iter().map(|profile| profile.name.clone()).collect(),
+            packing: self.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect(),
+        };
+        let link = tenancy::Link::default();
+        let config = tenancy::Config { client, schedulers, link: link.clone() };
         scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));
         Some(link)
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use quorate_apiserver::identity::MASTERS;
 use quorate_apiserver::{Fence, Identity, Server};
-use quorate_controllers::Informers;
+use quorate_controllers::{Informers, MemberClusters, Selection};
 use quorate_env::{Env, Scope};
 use quorate_federation::hub::{self, Autoscaled, Connect};
 use quorate_federation::member;
 use quorate_raft_store::Store;
 use quorate_scheduler::profile::DEFAULT_NAME;
+use quorate_scheduler::reschedule::Schedulers;
 use quorate_scheduler::{Standby, tenancy};
 use tower::ServiceExt;
 
@@ -34,7 +35,7 @@ pub(crate) struct Parts {
     context: Context,
     lag: Arc<Lag>,
     connect: Option<Connect>,
-    scheduler_metrics: quorate_scheduler::metrics::Metrics,
+    scheduler_metrics: quorate_scheduler::Metrics,
     controller_metrics: quorate_controllers::Metrics,
 }
 
@@ -65,7 +66,7 @@ impl Parts {
             context: context.clone(),
             lag: Arc::clone(lag),
             connect,
-            scheduler_metrics: quorate_scheduler::metrics::Metrics::register(registry)?,
+            scheduler_metrics: quorate_scheduler::Metrics::register(registry)?,
             controller_metrics: quorate_controllers::Metrics::register(registry)?,
         })
     }
@@ -126,16 +127,14 @@ impl Term {
     fn start_cluster(&self, warm: Option<(Standby, Informers)>) {
         let (standby, informers) = warm.unzip();
         let Self { parts, scope, env, .. } = self;
+        let schedulers = Schedulers { names: vec![DEFAULT_NAME.to_owned()], packing: Vec::new() };
         let config =
-            tenancy::Config::new(self.user(TENANCY_USER, &[]), vec![DEFAULT_NAME.to_owned()], tenancy::Link::default());
+            tenancy::Config { client: self.user(TENANCY_USER, &[]), schedulers, link: tenancy::Link::default() };
         let metrics = parts.scheduler_metrics.clone();
         let mut settings = quorate_scheduler::Settings::new(self.user(SCHEDULER_USER, &[]), metrics);
         settings.link = Some(config.link.clone());
         scope.spawn_lasting("tenancy", tenancy::run(config, env.clone(), scope.child("tenancy")));
-        let scheduler = match standby {
-            Some(standby) => standby.serve(settings, env.clone(), scope.child("scheduler")),
-            None => quorate_scheduler::serve(settings, env.clone(), scope.child("scheduler")),
-        };
+        let scheduler = quorate_scheduler::run(settings, standby, env.clone(), scope.child("scheduler"));
         scope.spawn_lasting("scheduler", scheduler);
         self.start_controllers(None, informers);
         let config = member::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
@@ -153,19 +152,28 @@ impl Term {
     /// Only a hub has `autoscaled`.
     fn start_controllers(&self, autoscaled: Option<Autoscaled>, informers: Option<Informers>) {
         let term = self.clone();
-        let mut settings = quorate_controllers::Settings::new(
-            self.user(CONTROLLERS_USER, &[]),
-            Arc::new(move |name| term.client(Identity::controller(name))),
-            Arc::new(|_| Err("a simulated cluster has no signing key".to_owned())),
-            self.parts.controller_metrics.clone(),
-            "simulated".to_owned(),
-        );
-        (settings.node_grace, settings.is_hub, settings.informers) = (NODE_GRACE, autoscaled.is_some(), informers);
-        if let Some(autoscaled) = autoscaled {
-            settings.member_clusters = Some(Arc::new(move |namespace, name| autoscaled.clusters(namespace, name)));
-        }
+        let member_clusters = autoscaled.map(|autoscaled| -> MemberClusters {
+            Arc::new(move |namespace, name| autoscaled.clusters(namespace, name))
+        });
+        let settings = quorate_controllers::Settings {
+            client: self.user(CONTROLLERS_USER, &[]),
+            client_for: Arc::new(move |name| term.client(Identity::controller(name))),
+            sign_token: Arc::new(|_| Err("a simulated cluster has no signing key".to_owned())),
+            metrics: self.parts.controller_metrics.clone(),
+            cluster_ca_pem: "simulated".to_owned(),
+            node_grace: NODE_GRACE,
+            is_hub: member_clusters.is_some(),
+            member_clusters,
+            without_local_storage: false,
+            load_balancer_nodes: false,
+            zone_failover: false,
+            without_forced_detach: false,
+            informers,
+            selection: Selection::default(),
+        };
+
         let scope = self.scope.child("controllers");
-        let controllers = quorate_controllers::run_controllers(settings, self.env.clone(), scope);
+        let controllers = quorate_controllers::run(settings, self.env.clone(), scope);
         self.scope.spawn_lasting("controllers", controllers);
     }
 

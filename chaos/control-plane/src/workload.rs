@@ -108,11 +108,11 @@ impl<'a> Users<'a> {
         let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
         let transport = Balancer::start(USERS, &cluster.members, 1, context).transport(identity);
         let client = context.tap(cluster.name, "second scheduler").client(transport);
-        let metrics = quorate_scheduler::metrics::Metrics::register(&prometheus::Registry::new())?;
+        let metrics = quorate_scheduler::Metrics::register(&prometheus::Registry::new())?;
         let mut settings = quorate_scheduler::Settings::new(client, metrics);
         SECOND_SCHEDULER.clone_into(&mut settings.scheduler_name);
         let env = Env { clock: context.clock.clone(), random };
-        context.scope.spawn("scheduler", quorate_scheduler::serve(settings, env, context.scope.child("scheduler")));
+        context.scope.spawn("scheduler", quorate_scheduler::run(settings, None, env, context.scope.child("scheduler")));
         Ok(())
     }
 

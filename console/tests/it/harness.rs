@@ -28,7 +28,7 @@ pub(crate) const DELETING: Explain = |client, (namespace, pod), _env| {
 pub(crate) fn config(server: SocketAddr, listen: &str) -> Config {
     let mut cluster = kube::Config::new(format!("http://{server}").parse().unwrap());
     cluster.root_cert = Some(Vec::new());
-    Config::new(cluster, listen.parse().unwrap(), DELETING)
+    Config { cluster, listen: listen.parse().unwrap(), explain: DELETING, title: None, namespace: None }
 }
 
 pub(crate) struct Console {

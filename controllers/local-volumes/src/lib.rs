@@ -1,7 +1,5 @@
 //! The annotations through which the controllers, the nodes and `quorate volume` manage the built-in class's volumes.
 //!
-//! Internal: it is not offered to other programs, and may change in any release.
-//!
 //! Knows names and JSON. It does no I/O.
 //!
 //! Start at [`volume`], which says where a volume's data belongs. [`node`] has the requests that bring it there.
@@ -9,8 +7,7 @@
 //! Flow: a command or the provisioner writes the PersistentVolume. A node may read only the volumes of its own pods, so a
 //! controller copies each request to the Node object, where the node answers it.
 //!
-//! Invariants: only the PersistentVolume says which node owns the data, and no node can write it. A node of release 0.2.0
-//! ignores every request except a deletion.
+//! Invariants: only the PersistentVolume says which node owns the data, and no node can write it.
 //!
 //! Bounds: a Node has one request and one deletion for each volume.
 

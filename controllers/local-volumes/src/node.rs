@@ -27,7 +27,7 @@ pub const TRASH_PREFIX: &str = "trash.volumes.quorate.io/";
 /// Followed by a [`VolumeId`]. The value is the entry's `since`, so that a late request spares a later entry.
 pub const PURGE_PREFIX: &str = "purge.volumes.quorate.io/";
 
-/// A deletion through the trash. A node of release 0.2.0 takes it for [`REQUESTED`].
+/// A deletion through the trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Deletion {
@@ -102,7 +102,8 @@ pub fn trash(annotations: &Annotations) -> BTreeMap<VolumeId, TrashEntry> {
     entries.filter_map(|(id, entry)| VolumeId::parse(id).zip(decode(entry))).collect()
 }
 
-/// Whether the node has a trash and answers requests. Simulated nodes and those of release 0.2.0 do not.
+/// Whether the node has a trash and answers requests. A simulated node does not, nor does one whose
+/// Node object was last written by an agent older than 0.3.0.
 pub fn answers_requests<'a>(annotations: &Annotations, mut declared_features: impl Iterator<Item = &'a str>) -> bool {
     annotations.contains_key(INSTALLATION) && declared_features.any(|feature| feature == FEATURE)
 }

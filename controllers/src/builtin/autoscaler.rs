@@ -33,7 +33,7 @@ mod source;
 
 const ACCOUNT: &str = "horizontal-pod-autoscaler";
 /// CPU usage is averaged since the previous evaluation, so a step in load takes full effect within two periods.
-pub(crate) const PERIOD: Duration = Duration::from_secs(10);
+const PERIOD: Duration = Duration::from_secs(10);
 
 pub(crate) struct Autoscaler {
     source: Source,

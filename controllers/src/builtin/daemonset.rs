@@ -29,13 +29,13 @@ mod tests;
 const BURST: usize = 250;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) set: Arc<DaemonSet>,
-    pub(crate) nodes: Vec<Arc<Node>>,
-    pub(crate) pods: Vec<Arc<Pod>>,
-    pub(crate) revisions: Vec<Arc<ControllerRevision>>,
+struct Observed {
+    set: Arc<DaemonSet>,
+    nodes: Vec<Arc<Node>>,
+    pods: Vec<Arc<Pod>>,
+    revisions: Vec<Arc<ControllerRevision>>,
     /// Nodes whose failed pod is not replaced yet, and how long it takes.
-    pub(crate) waits: BTreeMap<String, Duration>,
+    waits: BTreeMap<String, Duration>,
 }
 
 /// What one node has and may have.
@@ -53,12 +53,12 @@ struct Seat {
 
 /// Keys are daemon sets.
 #[derive(Debug)]
-pub struct DaemonSets {
+pub(crate) struct DaemonSets {
     env: Env,
     failures: Mutex<Failures>,
 }
 
-pub fn controller(env: &Env) -> DaemonSets {
+pub(crate) fn controller(env: &Env) -> DaemonSets {
     DaemonSets { env: env.clone(), failures: Mutex::default() }
 }
 
@@ -122,7 +122,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     Some(Observed { nodes: pass.cache.nodes.all(), pods, revisions, set, waits: BTreeMap::new() })
 }
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let set = observed.set.as_ref();
     // Its history goes, or is left to its successor: what it wrote now would be found beside that.
     if set.is_deleting() {

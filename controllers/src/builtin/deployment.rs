@@ -29,14 +29,14 @@ mod template;
 mod tests;
 
 #[derive(Clone, Debug)]
-pub struct Observed {
-    pub deployment: Arc<Deployment>,
+struct Observed {
+    deployment: Arc<Deployment>,
     /// ReplicaSets of the namespace that the deployment manages or might.
-    pub sets: Vec<Arc<ReplicaSet>>,
+    sets: Vec<Arc<ReplicaSet>>,
     /// Every name taken by a ReplicaSet of the namespace.
-    pub names: BTreeSet<String>,
+    names: BTreeSet<String>,
     /// The uids of ReplicaSets with pods that have not ended.
-    pub with_pods: BTreeSet<String>,
+    with_pods: BTreeSet<String>,
 }
 
 /// The deployment with its sets told apart.
@@ -120,7 +120,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     Some(Observed { deployment, sets, names, with_pods })
 }
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let deployment = observed.deployment.as_ref();
     let selector = selector(deployment);
     if selector.is_everything() {

@@ -26,11 +26,11 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(120);
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) budget: Arc<PodDisruptionBudget>,
-    pub(crate) pods: Vec<Arc<Pod>>,
+struct Observed {
+    budget: Arc<PodDisruptionBudget>,
+    pods: Vec<Arc<Pod>>,
     /// Pods that the managers of these pods want, summed; or why that cannot be told.
-    pub(crate) expected: Result<i32, String>,
+    expected: Result<i32, String>,
 }
 
 pub(crate) fn controller() -> Pure {
@@ -114,7 +114,7 @@ fn scale(cache: &Cache, namespace: &str, owner: &OwnerReference) -> Option<(Stri
     }
 }
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let budget = observed.budget.as_ref();
     let mut plan = Plan::nothing();
     let disrupted = still_disrupted(observed, now, &mut plan);

@@ -26,10 +26,10 @@ const MANAGER_LABEL: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) service: Option<Arc<Service>>,
-    pub(crate) endpoints: Option<Arc<Endpoints>>,
-    pub(crate) pods: Vec<Arc<Pod>>,
+struct Observed {
+    service: Option<Arc<Service>>,
+    endpoints: Option<Arc<Endpoints>>,
+    pods: Vec<Arc<Pod>>,
 }
 
 pub(crate) fn controller() -> Pure {
@@ -67,7 +67,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Observed {
     Observed { service, endpoints: pass.cache.endpoints.get(key), pods }
 }
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let Some(service) = &observed.service else { return leftover(observed) };
     if service.spec.kind == "ExternalName" || service.spec.selector.is_empty() || service.is_deleting() {
         return Plan::nothing();

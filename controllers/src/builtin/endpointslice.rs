@@ -19,15 +19,15 @@ mod proportion;
 #[cfg(test)]
 mod tests;
 
-pub const MANAGER: &str = "endpointslice-controller.k8s.io";
+const MANAGER: &str = "endpointslice-controller.k8s.io";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) service: Arc<Service>,
-    pub(crate) pods: Vec<Arc<Pod>>,
-    pub(crate) slices: Vec<Arc<EndpointSlice>>,
+struct Observed {
+    service: Arc<Service>,
+    pods: Vec<Arc<Pod>>,
+    slices: Vec<Arc<EndpointSlice>>,
     /// Node name → zone.
-    pub(crate) zones: BTreeMap<String, String>,
+    zones: BTreeMap<String, String>,
 }
 
 pub(crate) fn controller() -> Pure {
@@ -75,7 +75,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     Some(Observed { service, pods, slices, zones })
 }
 
-pub(crate) fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let service = observed.service.as_ref();
     if service.spec.kind == "ExternalName" || service.spec.selector.is_empty() || service.is_deleting() {
         return Plan::nothing();

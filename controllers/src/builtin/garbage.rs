@@ -26,17 +26,16 @@ use crate::kind::{Kind, ResourceType};
 use crate::plan::{Action, Event, Plan, Target};
 use crate::settings::Settings;
 
-pub mod graph;
+mod graph;
 mod observe;
 mod plan;
 #[cfg(test)]
 mod tests;
 
-pub use graph::{Graph, Item};
-pub use plan::Owner;
-pub(crate) use plan::plan;
+use graph::{Graph, Item};
+use plan::{Owner, plan};
 
-pub const ACCOUNT: &str = "generic-garbage-collector";
+const ACCOUNT: &str = "generic-garbage-collector";
 /// How often the list of kinds is read anew.
 const REDISCOVERY: Duration = Duration::from_secs(30);
 /// After a definition has changed, more are waited for so long: they come in dozens.
@@ -80,7 +79,7 @@ impl Shared {
     }
 }
 
-pub struct GarbageCollector {
+pub(crate) struct GarbageCollector {
     client: kube::Client,
     clock: Clock,
     shared: Arc<Shared>,

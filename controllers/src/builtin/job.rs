@@ -39,7 +39,7 @@ mod tally;
 pub(crate) mod ttl;
 
 /// Pods that one pass creates, deletes or records at most; the next pass goes on.
-pub(crate) const BURST: usize = 500;
+const BURST: usize = 500;
 const ACCOUNT: &str = "job-controller";
 
 pub(crate) struct JobController {

@@ -22,7 +22,7 @@ use crate::kind::ResourceType;
 use crate::plan::Target;
 use crate::settings::Settings;
 
-pub const ACCOUNT: &str = "storage-version-migrator-controller";
+const ACCOUNT: &str = "storage-version-migrator-controller";
 const MIGRATIONS: &str = "/apis/storagemigration.k8s.io/v1/storageversionmigrations";
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// Objects listed, and patched, at once.

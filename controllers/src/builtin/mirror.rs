@@ -19,16 +19,16 @@ use crate::plan::Plan;
 #[cfg(test)]
 mod tests;
 
-pub const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
+const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Addresses of one subset at most, of each readiness.
 const MAX_ADDRESSES: usize = 1000;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) service: Option<Arc<Service>>,
-    pub(crate) endpoints: Option<Arc<Endpoints>>,
-    pub(crate) slices: Vec<Arc<EndpointSlice>>,
+struct Observed {
+    service: Option<Arc<Service>>,
+    endpoints: Option<Arc<Endpoints>>,
+    slices: Vec<Arc<EndpointSlice>>,
 }
 
 pub(crate) fn controller() -> Pure {
@@ -58,7 +58,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Observed {
     }
 }
 
-pub(crate) fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let serves = observed.service.as_ref().is_some_and(|service| {
         service.spec.selector.is_empty() && service.spec.kind != "ExternalName" && !service.is_deleting()
     });

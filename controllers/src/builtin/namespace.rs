@@ -26,7 +26,7 @@ use crate::plan::{Action, Plan, Target};
 #[cfg(test)]
 mod tests;
 
-pub const ACCOUNT: &str = "namespace-controller";
+pub(crate) const ACCOUNT: &str = "namespace-controller";
 const FINALIZER: &str = "kubernetes";
 /// How soon content is looked at again, at least; pods that go wake the namespace sooner.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -43,22 +43,22 @@ const LISTS_IN_FLIGHT: usize = 8;
 
 /// What one resource still has in the namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Content {
-    pub resource: ResourceType,
-    pub remaining: usize,
+pub(crate) struct Content {
+    pub(crate) resource: ResourceType,
+    pub(crate) remaining: usize,
     /// Finalizer → how many objects wait for it.
-    pub finalizers: BTreeMap<String, usize>,
+    pub(crate) finalizers: BTreeMap<String, usize>,
     /// In how many seconds it may be gone, as far as its objects tell.
-    pub estimate: u64,
+    pub(crate) estimate: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Observed {
-    pub contents: Vec<Content>,
+struct Observed {
+    contents: Vec<Content>,
     /// Why the list of resources may be incomplete.
-    pub discovery_failure: Option<String>,
+    discovery_failure: Option<String>,
     /// Resources that could not be listed.
-    pub content_failure: Option<String>,
+    content_failure: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -89,7 +89,7 @@ struct ListedMetadata {
     deletion_grace_period_seconds: u64,
 }
 
-pub struct NamespaceController {
+pub(crate) struct NamespaceController {
     client: kube::Client,
     /// What each ending namespace still had when it was last looked at. Nothing new can come into it, so until that is
     /// gone nothing else has to be listed.
@@ -146,7 +146,7 @@ impl Controller for NamespaceController {
 }
 
 impl NamespaceController {
-    pub fn new(client: kube::Client) -> Self {
+    pub(crate) fn new(client: kube::Client) -> Self {
         Self { client, left: Mutex::default() }
     }
 
@@ -222,7 +222,7 @@ fn estimate(listed: &Listed) -> u64 {
 }
 
 /// Nothing if the namespace is empty, and known to be.
-pub(crate) fn plan(namespace: &Namespace, observed: &Observed, now: Timestamp) -> Option<Plan> {
+fn plan(namespace: &Namespace, observed: &Observed, now: Timestamp) -> Option<Plan> {
     let is_pods = |content: &&Content| Kind::Pod.is(&content.resource);
     let pods_first = observed.contents.iter().any(|content| is_pods(&content));
     let due = observed.contents.iter().filter(|content| !pods_first || is_pods(content));

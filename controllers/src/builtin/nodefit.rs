@@ -12,7 +12,7 @@ pub(crate) fn chooses(spec: &Value, node: &Node) -> bool {
     (named.is_empty() || named == node.name()) && chooses_node(spec, node.name(), node.labels())
 }
 
-pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let toleration = placement::Toleration {
         key: &toleration.key,
         operator: &toleration.operator,

@@ -22,7 +22,7 @@ mod plan;
 mod tests;
 mod zones;
 
-pub(crate) use plan::plan;
+use plan::plan;
 use zones::{Eviction, Zones};
 
 /// Where nodes keep their heartbeats.
@@ -39,16 +39,16 @@ const SWEEP_LEAD: Duration = Duration::from_secs(2);
 const NOT_READY_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) node: Arc<Node>,
+struct Observed {
+    node: Arc<Node>,
     /// The node's pods.
-    pub(crate) pods: Vec<Arc<Pod>>,
+    pods: Vec<Arc<Pod>>,
     /// How long its grace lasts yet; `None` once it is over.
-    pub(crate) grace_left: Option<Duration>,
+    grace_left: Option<Duration>,
     /// Its pods may be evicted, if it is not ready.
-    pub(crate) evict: bool,
+    evict: bool,
     /// When that may be so, if it is a matter of time.
-    pub(crate) evict_after: Option<Duration>,
+    evict_after: Option<Duration>,
 }
 
 /// A node's last sign of life. Only that it changed counts, not the time in it: clocks differ.
@@ -70,7 +70,7 @@ struct Health {
 
 /// Keys are nodes.
 #[derive(Debug)]
-pub struct NodeLifecycle {
+pub(crate) struct NodeLifecycle {
     grace: Duration,
     env: Env,
     started: Instant,
@@ -161,9 +161,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl NodeLifecycle {
-    pub fn new(grace: Duration, env: Env) -> Self {
+    pub(crate) fn new(grace: Duration, fails_over: bool, env: Env) -> Self {
         let started = env.clock.now();
-        let (health, zones, time, overdue) = Default::default();
+        let zones = Mutex::new(Zones::new(fails_over));
+        let (health, time, overdue) = Default::default();
         Self { grace, env, started, health, zones, time, overdue }
     }
 
@@ -196,11 +197,6 @@ impl NodeLifecycle {
     /// The time that counts against silent nodes.
     fn elapsed(&self, time: &Grace) -> Duration {
         time.elapsed().unwrap_or_else(|| self.env.clock.now() - self.started)
-    }
-
-    pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
-        lock(&self.zones).fails_over = fails_over;
-        self
     }
 
     fn eviction(&self, node: &Node) -> Eviction {

@@ -22,7 +22,7 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 /// Missing nodes that are remembered.
 const REMEMBERED: usize = 4096;
 /// Finished pods that may stay (upstream's `--terminated-pod-gc-threshold`).
-pub const TERMINATED_LIMIT: usize = 12_500;
+pub(crate) const TERMINATED_LIMIT: usize = 12_500;
 /// How often finished pods are counted at most.
 const COUNT_PERIOD: Duration = Duration::from_secs(20);
 /// Finished pods that one pass deletes at most.
@@ -33,7 +33,7 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// Keys are pods, and one for all that have finished.
 #[derive(Debug)]
-pub struct PodCollector {
+pub(crate) struct PodCollector {
     terminated_limit: usize,
     /// Since when each node has been missing, by the grace clock.
     missing: Mutex<BTreeMap<String, Timestamp>>,
@@ -101,7 +101,7 @@ impl Controller for PodCollector {
 }
 
 impl PodCollector {
-    pub fn new(terminated_limit: usize) -> Self {
+    pub(crate) fn new(terminated_limit: usize) -> Self {
         Self { terminated_limit, missing: Mutex::default(), counted: Mutex::default() }
     }
 

@@ -12,7 +12,7 @@ use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim, Volume
 use crate::objects::{Pod, Projected};
 use crate::plan::{Action, Plan, Target};
 
-pub(crate) fn claims() -> Pure {
+fn claims() -> Pure {
     Pure {
         name: "pvc_protection",
         account: "pvc-protection-controller",

@@ -23,28 +23,28 @@ mod status;
 mod tests;
 
 /// Pods that one pass creates or deletes at most; the next pass goes on.
-pub const BURST: usize = 500;
+const BURST: usize = 500;
 
 /// Both kinds, in the one form their common plan reads.
 #[derive(Clone, Debug)]
-pub(crate) struct Replicated {
-    pub(crate) kind: Kind,
-    pub(crate) metadata: ObjectMeta,
-    pub(crate) replicas: i32,
-    pub(crate) min_ready_seconds: i32,
-    pub(crate) selector: LabelSelector,
-    pub(crate) template: Value,
-    pub(crate) status: ReplicaStatus,
+struct Replicated {
+    kind: Kind,
+    metadata: ObjectMeta,
+    replicas: i32,
+    min_ready_seconds: i32,
+    selector: LabelSelector,
+    template: Value,
+    status: ReplicaStatus,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) owner: Replicated,
+struct Observed {
+    owner: Replicated,
     /// Pods of the namespace that the owner manages or might.
-    pub(crate) pods: Vec<Arc<Pod>>,
+    pods: Vec<Arc<Pod>>,
     /// Active pods per node over all owners that share this one's manager.
-    pub(crate) neighbours: BTreeMap<String, usize>,
-    pub(crate) last_failure: Option<PodFailure>,
+    neighbours: BTreeMap<String, usize>,
+    last_failure: Option<PodFailure>,
 }
 
 impl Projected for Replicated {
@@ -160,7 +160,7 @@ impl Replicated {
     }
 }
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let owner = &observed.owner;
     let active: Vec<Arc<Pod>> = observed.pods.iter().filter(|pod| pod.is_active()).cloned().collect();
     let claim = claim((owner.kind, owner), &owner.selector, Kind::Pod, &active);
@@ -202,7 +202,7 @@ fn manage(observed: &Observed, pods: &[Arc<Pod>], now: Timestamp) -> Option<Acti
 }
 
 /// A pod as its owner's template describes it, managed by the owner and named after it.
-pub(crate) fn pod_from_template(owner: &Replicated) -> Create {
+fn pod_from_template(owner: &Replicated) -> Create {
     let meta = |field: &str| owner.template.pointer(&format!("/metadata/{field}")).cloned();
     let mut metadata = Map::new();
     for field in ["annotations", "finalizers", "labels"] {

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use super::claim::claim;
 use super::{controller_reference, string_map};
 use crate::kind::Kind;
-use crate::objects::{ControllerRevision, Projected};
+use crate::objects::{ControllerRevision, Pod, Projected};
 use crate::plan::{Action, Create, Delete, Plan, Target};
 
 /// On pods: the revision they were made from. On the revisions of daemon sets, too; those of others have the next.
-pub const HASH_LABEL: &str = "controller-revision-hash";
+pub(crate) const HASH_LABEL: &str = "controller-revision-hash";
 const REVISION_HASH_LABEL: &str = "controller.kubernetes.io/hash";
 /// Upstream's default for the history limit.
 const DEFAULT_LIMIT: i32 = 10;
@@ -39,14 +39,14 @@ pub(crate) struct Owner<'a, O> {
     pub(crate) limit: Option<i32>,
 }
 
-pub fn data_of(template: &Value) -> Value {
+fn data_of(template: &Value) -> Value {
     let mut template = template.clone();
     template["$patch"] = json!("replace");
     json!({"spec": {"template": template}})
 }
 
 /// The template that a revision holds.
-pub fn template_of(revision: &ControllerRevision) -> Value {
+pub(crate) fn template_of(revision: &ControllerRevision) -> Value {
     let mut template = revision.data["spec"]["template"].clone();
     if let Some(fields) = template.as_object_mut() {
         fields.remove("$patch");
@@ -60,29 +60,29 @@ pub fn template_of(revision: &ControllerRevision) -> Value {
     template
 }
 
-pub fn hash_of(revision: &ControllerRevision) -> &str {
+pub(crate) fn hash_of(revision: &ControllerRevision) -> &str {
     revision.labels().get(REVISION_HASH_LABEL).or(revision.labels().get(HASH_LABEL)).map_or("", String::as_str)
 }
 
 /// What every pass of such a workload begins with.
 #[derive(Debug)]
-pub(crate) struct Begun<P> {
+pub(crate) struct Begun {
     /// Adoptions, releases, and the history brought up to date.
     pub(crate) plan: Plan,
     /// The pods that are the owner's.
-    pub(crate) pods: Vec<Arc<P>>,
+    pub(crate) pods: Vec<Arc<Pod>>,
     pub(crate) history: History,
 }
 
 /// Claims the pods and keeps the history; the plan alone if the new revision's name is taken by another template: then
 /// the collision is counted, and the next pass goes on under another name.
-pub(crate) fn begin<O: Projected, P: Projected>(
+pub(crate) fn begin<O: Projected>(
     owner: &Owner<'_, O>,
     selector: &LabelSelector,
-    pods: &[Arc<P>],
+    pods: &[Arc<Pod>],
     revisions: &[Arc<ControllerRevision>],
     in_use: impl Fn(&ControllerRevision) -> bool,
-) -> Result<Begun<P>, Plan> {
+) -> Result<Begun, Plan> {
     let members = claim((owner.kind, owner.object), selector, Kind::Pod, pods);
     // Those that an owner of the same name has left behind tell which pods are up to date.
     let history = claim((owner.kind, owner.object), selector, Kind::ControllerRevision, revisions);
@@ -100,7 +100,7 @@ pub(crate) fn begin<O: Projected, P: Projected>(
 }
 
 /// `own` are the owner's, or about to be. `in_use` says whether pods still carry a revision's hash or its name is in a status.
-pub(crate) fn keep<O: Projected>(
+fn keep<O: Projected>(
     owner: &Owner<'_, O>,
     own: &[Arc<ControllerRevision>],
     all: &[Arc<ControllerRevision>],

@@ -18,12 +18,12 @@ const DESCRIPTION_TEXT: &str = "Contains a CA bundle that can be used to verify 
 
 /// Keys are namespaces.
 #[derive(Debug)]
-pub struct RootCa {
+pub(crate) struct RootCa {
     pem: String,
 }
 
 impl RootCa {
-    pub fn new(pem: String) -> Self {
+    pub(crate) fn new(pem: String) -> Self {
         Self { pem }
     }
 

@@ -13,27 +13,27 @@ use crate::objects::{Endpoint, EndpointPort, EndpointSlice, Projected};
 use crate::plan::{Action, Create, Delete, Target};
 
 /// Endpoints of one slice at most.
-pub const MAX_ENDPOINTS: usize = 100;
-pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
-pub const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
-pub const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+const MAX_ENDPOINTS: usize = 100;
+pub(crate) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
+pub(crate) const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// What all slices of one owner have in common.
 #[derive(Clone, Debug)]
-pub struct SliceOwner {
-    pub namespace: String,
-    pub service: String,
-    pub manager: &'static str,
-    pub labels: BTreeMap<String, String>,
-    pub reference: Value,
+pub(crate) struct SliceOwner {
+    pub(crate) namespace: String,
+    pub(crate) service: String,
+    pub(crate) manager: &'static str,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) reference: Value,
 }
 
 /// Endpoints that may share slices.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Group {
-    pub address_type: String,
-    pub ports: Vec<EndpointPort>,
-    pub endpoints: Vec<Endpoint>,
+pub(crate) struct Group {
+    pub(crate) address_type: String,
+    pub(crate) ports: Vec<EndpointPort>,
+    pub(crate) endpoints: Vec<Endpoint>,
 }
 
 /// The service that a slice of this manager belongs to.

@@ -27,15 +27,13 @@ mod retention;
 #[cfg(test)]
 mod tests;
 
-pub(crate) const ACCOUNT: &str = "statefulset-controller";
-
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
-    pub(crate) set: Arc<StatefulSet>,
-    pub(crate) pods: Vec<Arc<Pod>>,
-    pub(crate) revisions: Vec<Arc<ControllerRevision>>,
+struct Observed {
+    set: Arc<StatefulSet>,
+    pods: Vec<Arc<Pod>>,
+    revisions: Vec<Arc<ControllerRevision>>,
     /// Names of the volume claims of the namespace.
-    pub(crate) claims: BTreeSet<String>,
+    claims: BTreeSet<String>,
 }
 
 /// A template with the name of its revision.
@@ -74,11 +72,24 @@ impl Controller for StatefulSets {
     }
 
     fn account(&self) -> &'static str {
-        ACCOUNT
+        "statefulset-controller"
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-        wakes(cache, change)
+        match change {
+            Change::StatefulSet(delta) => vec![delta.key.clone()],
+            Change::Pod(delta) => owners_of(delta, Kind::StatefulSet, |pod| {
+                let sets = cache.stateful_sets.select(pod.namespace(), |set| selector(set).matches(pod.labels()));
+                sets.iter().map(|set| set.key()).collect()
+            }),
+            Change::ControllerRevision(delta) => owners_of(delta, Kind::StatefulSet, |_| Vec::new()),
+            Change::PersistentVolumeClaim(delta) => {
+                let namespace = delta.key.namespace.as_deref().unwrap_or_default();
+                let sets = cache.stateful_sets.select(namespace, |set| identity::names_claim(set, &delta.key.name));
+                sets.iter().map(|set| set.key()).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
@@ -90,28 +101,11 @@ impl Controller for StatefulSets {
     }
 }
 
-pub(crate) fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-    match change {
-        Change::StatefulSet(delta) => vec![delta.key.clone()],
-        Change::Pod(delta) => owners_of(delta, Kind::StatefulSet, |pod| {
-            let sets = cache.stateful_sets.select(pod.namespace(), |set| selector(set).matches(pod.labels()));
-            sets.iter().map(|set| set.key()).collect()
-        }),
-        Change::ControllerRevision(delta) => owners_of(delta, Kind::StatefulSet, |_| Vec::new()),
-        Change::PersistentVolumeClaim(delta) => {
-            let namespace = delta.key.namespace.as_deref().unwrap_or_default();
-            let sets = cache.stateful_sets.select(namespace, |set| identity::names_claim(set, &delta.key.name));
-            sets.iter().map(|set| set.key()).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
 fn selector(set: &StatefulSet) -> LabelSelector {
     super::selector_of(&set.spec.selector)
 }
 
-pub(crate) fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
+fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let set = pass.cache.stateful_sets.get(key)?;
     let selector = selector(&set);
     let mut pods = pass.cache.pods.claimable(&*set, |pod| selector.matches(pod.labels()));
@@ -122,7 +116,7 @@ pub(crate) fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     Some(Observed { set, pods, revisions, claims })
 }
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let set = observed.set.as_ref();
     // Its history goes, or is left to its successor: what it wrote now would be found beside that.
     if set.is_deleting() {

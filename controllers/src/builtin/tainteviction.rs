@@ -29,7 +29,7 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
 /// Keys are pods.
 #[derive(Debug, Default)]
-pub struct TaintEviction {
+pub(crate) struct TaintEviction {
     /// An entry for each pod on a tainted node.
     seen: Mutex<BTreeMap<ObjectKey, Seen>>,
     /// In a lost zone, pods do not wait out the default toleration.
@@ -46,6 +46,10 @@ struct Seen {
 }
 
 impl TaintEviction {
+    pub(super) fn new(fails_over: bool) -> Self {
+        Self { fails_over, ..Self::default() }
+    }
+
     /// Since when the pod has tolerated each taint, as times on the scale of `now`.
     fn tolerated_since(&self, pass: &Pass, pod: &Pod, node: &Node, taints: &[Taint]) -> Vec<(Taint, Timestamp)> {
         let (now, counted) = (pass.now, pass.grace.now(pass.now));
@@ -75,10 +79,6 @@ impl TaintEviction {
         executing(&live) == taints && !taints.iter().any(is_outdated)
     }
 
-    pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
-        Self { fails_over, ..self }
-    }
-
     fn census(&self) -> std::sync::MutexGuard<'_, Census> {
         self.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -96,10 +96,6 @@ impl TaintEviction {
         }
         if census.is_lost(&zone) && !was_lost { census.unready_in(&zone).cloned().collect() } else { Vec::new() }
     }
-}
-
-pub fn controller() -> TaintEviction {
-    TaintEviction::default()
 }
 
 impl Controller for TaintEviction {
@@ -187,11 +183,11 @@ fn waits_by_default(pod: &Pod, taints: &[Taint]) -> bool {
 }
 
 /// Since when a pod has tolerated a taint, if the stored timestamps are trusted.
-pub(crate) fn by_timestamps(pod: &Pod, taint: &Taint, first_seen: Timestamp) -> Timestamp {
+fn by_timestamps(pod: &Pod, taint: &Taint, first_seen: Timestamp) -> Timestamp {
     taint.time_added.as_ref().map_or(first_seen, |added| added.0).max(pod.created())
 }
 
-pub(crate) fn decide(pod: &Pod, taints: &[(Taint, Timestamp)], now: Timestamp) -> Plan {
+fn decide(pod: &Pod, taints: &[(Taint, Timestamp)], now: Timestamp) -> Plan {
     if pod.is_deleting() || pod.is_finished() {
         return Plan::nothing();
     }

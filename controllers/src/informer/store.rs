@@ -21,7 +21,7 @@ type Share<K> = fn(&mut K, &[&K]);
 #[derive(Debug)]
 pub(crate) struct Store<K> {
     state: RwLock<State<K>>,
-    pub(crate) progress: watch::Sender<Progress>,
+    progress: watch::Sender<Progress>,
     /// Empty for an object without a node.
     node_of: fn(&K) -> &str,
     share: Option<Share<K>>,
@@ -45,7 +45,7 @@ type Index<K> = BTreeMap<String, Objects<K>>;
 
 /// How far the watch has come.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
+struct Progress {
     /// The newest resourceVersion up to which everything has been seen: that of the last event, since events come in its
     /// order, or once a list has been read to its end, the newest in it, since a list is a snapshot.
     revision: u64,
@@ -54,21 +54,21 @@ pub(crate) struct Progress {
 
 /// A list that is being read.
 #[derive(Debug, Default)]
-pub(crate) struct Listed {
+pub(super) struct Listed {
     keys: BTreeSet<ObjectKey>,
     newest: u64,
 }
 
 /// One object's step from one state to the next.
 #[derive(Clone, Debug)]
-pub struct Delta<K> {
-    pub key: ObjectKey,
-    pub old: Option<Arc<K>>,
-    pub new: Option<Arc<K>>,
+pub(crate) struct Delta<K> {
+    pub(crate) key: ObjectKey,
+    pub(crate) old: Option<Arc<K>>,
+    pub(crate) new: Option<Arc<K>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// Stored at this revision.
     Written(u64),
     /// Gone, or marked as going.
@@ -160,7 +160,7 @@ impl<K: Projected> Store<K> {
     }
 
     /// Applies an event of the watch.
-    pub(crate) fn absorb(&self, event: Event<K>, listed: &mut Listed) -> Vec<Delta<K>> {
+    pub(super) fn absorb(&self, event: Event<K>, listed: &mut Listed) -> Vec<Delta<K>> {
         match event {
             Event::Init => {
                 *listed = Listed::default();
@@ -332,17 +332,17 @@ impl<K> Delta<K> {
     }
 
     /// The object as it is, or as it last was.
-    pub fn latest(&self) -> Option<&Arc<K>> {
+    pub(crate) fn latest(&self) -> Option<&Arc<K>> {
         self.new.as_ref().or(self.old.as_ref())
     }
 
     /// Every state the step touches: keys that only the old one names must be woken too.
-    pub fn states(&self) -> impl Iterator<Item = &Arc<K>> {
+    pub(crate) fn states(&self) -> impl Iterator<Item = &Arc<K>> {
         self.old.iter().chain(self.new.iter())
     }
 }
 
 /// 0 for a version that is no number: it then never holds anything up.
-pub fn parse_revision(resource_version: &str) -> u64 {
+pub(crate) fn parse_revision(resource_version: &str) -> u64 {
     resource_version.parse().unwrap_or(0)
 }

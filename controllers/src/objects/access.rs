@@ -10,37 +10,37 @@ use super::projected;
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ClusterRole {
-    pub metadata: ObjectMeta,
-    pub rules: Option<Vec<PolicyRule>>,
-    pub aggregation_rule: Option<Value>,
+pub(crate) struct ClusterRole {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) rules: Option<Vec<PolicyRule>>,
+    pub(crate) aggregation_rule: Option<Value>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct Named {
-    pub name: String,
+pub(crate) struct Named {
+    pub(crate) name: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct TokenSecret {
-    pub metadata: ObjectMeta,
+pub(crate) struct TokenSecret {
+    pub(crate) metadata: ObjectMeta,
     #[serde(rename = "type")]
-    pub kind: String,
-    pub data: TokenData,
+    pub(crate) kind: String,
+    pub(crate) data: TokenData,
 }
 
 /// The token itself is not kept.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct TokenData {
+pub(crate) struct TokenData {
     #[serde(rename = "token", deserialize_with = "is_filled")]
-    pub has_token: bool,
+    pub(crate) has_token: bool,
     #[serde(rename = "namespace", deserialize_with = "is_filled")]
-    pub has_namespace: bool,
+    pub(crate) has_namespace: bool,
     #[serde(rename = "ca.crt")]
-    pub authority: Option<ByteString>,
+    pub(crate) authority: Option<ByteString>,
 }
 
 projected!(ClusterRole, ClusterResourceScope);

@@ -18,20 +18,20 @@ pub(crate) struct Node {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct NodeSpec {
-    pub unschedulable: bool,
-    pub taints: Vec<Taint>,
+pub(crate) struct NodeSpec {
+    pub(crate) unschedulable: bool,
+    pub(crate) taints: Vec<Taint>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Taint {
-    pub effect: String,
-    pub key: String,
+pub(crate) struct Taint {
+    pub(crate) effect: String,
+    pub(crate) key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub time_added: Option<Time>,
+    pub(crate) time_added: Option<Time>,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub value: String,
+    pub(crate) value: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -55,66 +55,66 @@ pub(crate) struct NodeAddress {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Lease {
-    pub metadata: ObjectMeta,
-    pub spec: LeaseSpec,
+pub(crate) struct Lease {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: LeaseSpec,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct LeaseSpec {
-    pub renew_time: Option<MicroTime>,
+pub(crate) struct LeaseSpec {
+    pub(crate) renew_time: Option<MicroTime>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Namespace {
-    pub metadata: ObjectMeta,
-    pub spec: NamespaceSpec,
-    pub status: NamespaceStatus,
+pub(crate) struct Namespace {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: NamespaceSpec,
+    pub(crate) status: NamespaceStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct NamespaceSpec {
-    pub finalizers: Vec<String>,
+pub(crate) struct NamespaceSpec {
+    pub(crate) finalizers: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct NamespaceStatus {
-    pub phase: String,
-    pub conditions: Vec<Condition>,
+pub(crate) struct NamespaceStatus {
+    pub(crate) phase: String,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ServiceAccount {
-    pub metadata: ObjectMeta,
-    pub secrets: Vec<Named>,
+pub(crate) struct ServiceAccount {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) secrets: Vec<Named>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ConfigMap {
-    pub metadata: ObjectMeta,
-    pub data: BTreeMap<String, String>,
+pub(crate) struct ConfigMap {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) data: BTreeMap<String, String>,
 }
 
 /// A bootstrap token, without what it opens.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct Secret {
-    pub metadata: ObjectMeta,
+pub(crate) struct Secret {
+    pub(crate) metadata: ObjectMeta,
     #[serde(rename = "type")]
-    pub kind: String,
-    pub data: SecretData,
+    pub(crate) kind: String,
+    pub(crate) data: SecretData,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct SecretData {
-    pub expiration: Option<ByteString>,
+pub(crate) struct SecretData {
+    pub(crate) expiration: Option<ByteString>,
 }
 
 projected!(Secret, NamespaceResourceScope);

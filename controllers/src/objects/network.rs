@@ -55,65 +55,65 @@ pub(crate) struct LoadBalancerIngress {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ServicePort {
-    pub name: String,
-    pub protocol: String,
-    pub port: i32,
-    pub target_port: Option<IntOrString>,
-    pub app_protocol: Option<String>,
+pub(crate) struct ServicePort {
+    pub(crate) name: String,
+    pub(crate) protocol: String,
+    pub(crate) port: i32,
+    pub(crate) target_port: Option<IntOrString>,
+    pub(crate) app_protocol: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct TargetRef {
+pub(crate) struct TargetRef {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
+    pub(crate) kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub uid: Option<String>,
+    pub(crate) uid: Option<String>,
 }
 
 /// A port of a slice, or of a subset of Endpoints: one shape with two names for the number's companion fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct EndpointPort {
+pub(crate) struct EndpointPort {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub app_protocol: Option<String>,
+    pub(crate) app_protocol: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub port: Option<i32>,
+    pub(crate) port: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub protocol: Option<String>,
+    pub(crate) protocol: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct EndpointConditions {
+pub(crate) struct EndpointConditions {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ready: Option<bool>,
+    pub(crate) ready: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub serving: Option<bool>,
+    pub(crate) serving: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub terminating: Option<bool>,
+    pub(crate) terminating: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Endpoint {
-    pub addresses: Vec<String>,
-    pub conditions: EndpointConditions,
+pub(crate) struct Endpoint {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) conditions: EndpointConditions,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub hostname: Option<String>,
+    pub(crate) hostname: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub node_name: Option<String>,
+    pub(crate) node_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub target_ref: Option<TargetRef>,
+    pub(crate) target_ref: Option<TargetRef>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub zone: Option<String>,
+    pub(crate) zone: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -158,32 +158,32 @@ pub(crate) fn null_as_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct EndpointAddress {
+pub(crate) struct EndpointAddress {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub hostname: Option<String>,
-    pub ip: String,
+    pub(crate) hostname: Option<String>,
+    pub(crate) ip: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub node_name: Option<String>,
+    pub(crate) node_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub target_ref: Option<TargetRef>,
+    pub(crate) target_ref: Option<TargetRef>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct EndpointSubset {
+pub(crate) struct EndpointSubset {
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub addresses: Vec<EndpointAddress>,
+    pub(crate) addresses: Vec<EndpointAddress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub not_ready_addresses: Vec<EndpointAddress>,
+    pub(crate) not_ready_addresses: Vec<EndpointAddress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub ports: Vec<EndpointPort>,
+    pub(crate) ports: Vec<EndpointPort>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Endpoints {
-    pub metadata: ObjectMeta,
-    pub subsets: Vec<EndpointSubset>,
+pub(crate) struct Endpoints {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) subsets: Vec<EndpointSubset>,
 }
 
 projected!(Service, NamespaceResourceScope);
@@ -195,7 +195,7 @@ const ELECTION_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 
 impl Endpoints {
     /// Nobody serves there.
-    pub fn is_of_an_election(&self) -> bool {
+    pub(crate) fn is_of_an_election(&self) -> bool {
         self.annotations().contains_key(ELECTION_ANNOTATION)
     }
 }
@@ -215,29 +215,29 @@ impl Service {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct ServiceCidr {
-    pub metadata: ObjectMeta,
-    pub spec: ServiceCidrSpec,
-    pub status: ServiceCidrStatus,
+pub(crate) struct ServiceCidr {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: ServiceCidrSpec,
+    pub(crate) status: ServiceCidrStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct ServiceCidrSpec {
-    pub cidrs: Vec<String>,
+pub(crate) struct ServiceCidrSpec {
+    pub(crate) cidrs: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct ServiceCidrStatus {
-    pub conditions: Vec<Condition>,
+pub(crate) struct ServiceCidrStatus {
+    pub(crate) conditions: Vec<Condition>,
 }
 
 /// Its name is the address.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct IpAddress {
-    pub metadata: ObjectMeta,
+pub(crate) struct IpAddress {
+    pub(crate) metadata: ObjectMeta,
 }
 
 projected!(ServiceCidr, ClusterResourceScope);

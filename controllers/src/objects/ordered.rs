@@ -12,59 +12,59 @@ use super::{Condition, projected};
 /// A template as it once was.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ControllerRevision {
-    pub metadata: ObjectMeta,
-    pub revision: i64,
-    pub data: Value,
+pub(crate) struct ControllerRevision {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) revision: i64,
+    pub(crate) data: Value,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct DaemonSet {
-    pub metadata: ObjectMeta,
-    pub spec: DaemonSetSpec,
-    pub status: DaemonSetStatus,
+pub(crate) struct DaemonSet {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: DaemonSetSpec,
+    pub(crate) status: DaemonSetStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct DaemonSetSpec {
-    pub selector: Value,
-    pub template: Value,
-    pub update_strategy: OrderedStrategy,
-    pub min_ready_seconds: i32,
-    pub revision_history_limit: Option<i32>,
+pub(crate) struct DaemonSetSpec {
+    pub(crate) selector: Value,
+    pub(crate) template: Value,
+    pub(crate) update_strategy: OrderedStrategy,
+    pub(crate) min_ready_seconds: i32,
+    pub(crate) revision_history_limit: Option<i32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct OrderedStrategy {
+pub(crate) struct OrderedStrategy {
     #[serde(rename = "type")]
-    pub kind: String,
-    pub rolling_update: OrderedRollingUpdate,
+    pub(crate) kind: String,
+    pub(crate) rolling_update: OrderedRollingUpdate,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct OrderedRollingUpdate {
-    pub max_surge: Option<IntOrString>,
-    pub max_unavailable: Option<IntOrString>,
+pub(crate) struct OrderedRollingUpdate {
+    pub(crate) max_surge: Option<IntOrString>,
+    pub(crate) max_unavailable: Option<IntOrString>,
     /// Only numbers from this one on are updated.
-    pub partition: Option<i32>,
+    pub(crate) partition: Option<i32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct DaemonSetStatus {
-    pub current_number_scheduled: i32,
-    pub number_misscheduled: i32,
-    pub desired_number_scheduled: i32,
-    pub number_ready: i32,
-    pub observed_generation: i64,
-    pub updated_number_scheduled: i32,
-    pub number_available: i32,
-    pub number_unavailable: i32,
-    pub collision_count: Option<i32>,
+pub(crate) struct DaemonSetStatus {
+    pub(crate) current_number_scheduled: i32,
+    pub(crate) number_misscheduled: i32,
+    pub(crate) desired_number_scheduled: i32,
+    pub(crate) number_ready: i32,
+    pub(crate) observed_generation: i64,
+    pub(crate) updated_number_scheduled: i32,
+    pub(crate) number_available: i32,
+    pub(crate) number_unavailable: i32,
+    pub(crate) collision_count: Option<i32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -93,17 +93,17 @@ pub(crate) struct StatefulSetSpec {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct StatefulSetStatus {
-    pub observed_generation: i64,
-    pub replicas: i32,
-    pub ready_replicas: i32,
-    pub current_replicas: i32,
-    pub updated_replicas: i32,
-    pub available_replicas: i32,
-    pub current_revision: String,
-    pub update_revision: String,
-    pub collision_count: Option<i32>,
-    pub conditions: Vec<Condition>,
+pub(crate) struct StatefulSetStatus {
+    pub(crate) observed_generation: i64,
+    pub(crate) replicas: i32,
+    pub(crate) ready_replicas: i32,
+    pub(crate) current_replicas: i32,
+    pub(crate) updated_replicas: i32,
+    pub(crate) available_replicas: i32,
+    pub(crate) current_revision: String,
+    pub(crate) update_revision: String,
+    pub(crate) collision_count: Option<i32>,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 projected!(ControllerRevision, NamespaceResourceScope);

@@ -150,14 +150,14 @@ pub(crate) struct StorageStatus {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Modification {
-    pub target_volume_attributes_class_name: String,
+pub(crate) struct Modification {
+    pub(crate) target_volume_attributes_class_name: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct VolumeAttributesClass {
-    pub metadata: ObjectMeta,
+pub(crate) struct VolumeAttributesClass {
+    pub(crate) metadata: ObjectMeta,
 }
 
 projected!(VolumeAttributesClass, ClusterResourceScope);

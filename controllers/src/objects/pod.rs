@@ -47,7 +47,7 @@ pub(crate) struct PodSpec {
     pub(crate) volumes: Box<[Volume]>,
     pub(crate) resource_claims: Box<[PodClaim]>,
     /// See [`required_node`].
-    #[serde(rename = "affinity", deserialize_with = "from_affinity")]
+    #[serde(rename = "affinity", deserialize_with = "required_node")]
     pub(crate) required_node: Box<str>,
 }
 
@@ -62,10 +62,10 @@ pub(crate) struct Container {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ContainerPort {
-    pub name: String,
-    pub container_port: i32,
-    pub protocol: String,
+pub(crate) struct ContainerPort {
+    pub(crate) name: String,
+    pub(crate) container_port: i32,
+    pub(crate) protocol: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -84,12 +84,12 @@ pub(crate) struct Requests {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Toleration {
-    pub key: String,
-    pub operator: String,
-    pub value: String,
-    pub effect: String,
-    pub toleration_seconds: Option<i64>,
+pub(crate) struct Toleration {
+    pub(crate) key: String,
+    pub(crate) operator: String,
+    pub(crate) value: String,
+    pub(crate) effect: String,
+    pub(crate) toleration_seconds: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -102,8 +102,8 @@ pub(crate) struct Volume {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ClaimSource {
-    pub claim_name: String,
+pub(crate) struct ClaimSource {
+    pub(crate) claim_name: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -124,8 +124,8 @@ pub(crate) struct PodStatus {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct PodIp {
-    pub ip: String,
+pub(crate) struct PodIp {
+    pub(crate) ip: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -278,15 +278,12 @@ impl Volume {
 }
 
 /// The node that an affinity requires by name, as a DaemonSet's pod does; empty if there is none.
-pub(crate) fn required_node(affinity: &Value) -> &str {
+fn required_node<'de, D: Deserializer<'de>>(from: D) -> Result<Box<str>, D::Error> {
+    let affinity = Value::deserialize(from)?;
     let terms = &affinity["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
     let mut fields = terms.as_array().into_iter().flatten().filter_map(|term| term["matchFields"].as_array()).flatten();
     let named = fields.find(|field| field["key"] == "metadata.name" && field["operator"] == "In");
-    named.and_then(|field| field["values"][0].as_str()).unwrap_or_default()
-}
-
-fn from_affinity<'de, D: Deserializer<'de>>(from: D) -> Result<Box<str>, D::Error> {
-    Ok(required_node(&Value::deserialize(from)?).into())
+    Ok(named.and_then(|field| field["values"][0].as_str()).unwrap_or_default().into())
 }
 
 /// Nearly every pod has volumes, and few have claims: the others are not kept.

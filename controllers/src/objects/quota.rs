@@ -9,17 +9,17 @@ use super::projected;
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct ResourceQuota {
-    pub metadata: ObjectMeta,
-    pub spec: Value,
-    pub status: QuotaStatus,
+pub(crate) struct ResourceQuota {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: Value,
+    pub(crate) status: QuotaStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct QuotaStatus {
-    pub hard: Amounts,
-    pub used: Amounts,
+pub(crate) struct QuotaStatus {
+    pub(crate) hard: Amounts,
+    pub(crate) used: Amounts,
 }
 
 projected!(ResourceQuota, NamespaceResourceScope);

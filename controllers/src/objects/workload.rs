@@ -11,126 +11,126 @@ use super::{Condition, projected};
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Deployment {
-    pub metadata: ObjectMeta,
-    pub spec: DeploymentSpec,
-    pub status: DeploymentStatus,
+pub(crate) struct Deployment {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: DeploymentSpec,
+    pub(crate) status: DeploymentStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct DeploymentSpec {
-    pub replicas: Option<i32>,
-    pub selector: Value,
-    pub template: Value,
-    pub strategy: Strategy,
-    pub min_ready_seconds: i32,
-    pub revision_history_limit: Option<i32>,
-    pub paused: bool,
-    pub progress_deadline_seconds: Option<i32>,
+pub(crate) struct DeploymentSpec {
+    pub(crate) replicas: Option<i32>,
+    pub(crate) selector: Value,
+    pub(crate) template: Value,
+    pub(crate) strategy: Strategy,
+    pub(crate) min_ready_seconds: i32,
+    pub(crate) revision_history_limit: Option<i32>,
+    pub(crate) paused: bool,
+    pub(crate) progress_deadline_seconds: Option<i32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Strategy {
+pub(crate) struct Strategy {
     #[serde(rename = "type")]
-    pub kind: String,
-    pub rolling_update: RollingUpdate,
+    pub(crate) kind: String,
+    pub(crate) rolling_update: RollingUpdate,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct RollingUpdate {
-    pub max_surge: Option<IntOrString>,
-    pub max_unavailable: Option<IntOrString>,
+pub(crate) struct RollingUpdate {
+    pub(crate) max_surge: Option<IntOrString>,
+    pub(crate) max_unavailable: Option<IntOrString>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct DeploymentStatus {
-    pub observed_generation: i64,
-    pub replicas: i32,
-    pub updated_replicas: i32,
-    pub ready_replicas: i32,
-    pub available_replicas: i32,
-    pub unavailable_replicas: i32,
-    pub terminating_replicas: Option<i32>,
-    pub collision_count: Option<i32>,
-    pub conditions: Vec<Condition>,
+pub(crate) struct DeploymentStatus {
+    pub(crate) observed_generation: i64,
+    pub(crate) replicas: i32,
+    pub(crate) updated_replicas: i32,
+    pub(crate) ready_replicas: i32,
+    pub(crate) available_replicas: i32,
+    pub(crate) unavailable_replicas: i32,
+    pub(crate) terminating_replicas: Option<i32>,
+    pub(crate) collision_count: Option<i32>,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ReplicaSet {
-    pub metadata: ObjectMeta,
-    pub spec: ReplicaSetSpec,
-    pub status: ReplicaStatus,
+pub(crate) struct ReplicaSet {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: ReplicaSetSpec,
+    pub(crate) status: ReplicaStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ReplicaSetSpec {
-    pub replicas: Option<i32>,
-    pub min_ready_seconds: i32,
-    pub selector: Value,
-    pub template: Value,
+pub(crate) struct ReplicaSetSpec {
+    pub(crate) replicas: Option<i32>,
+    pub(crate) min_ready_seconds: i32,
+    pub(crate) selector: Value,
+    pub(crate) template: Value,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ReplicaStatus {
-    pub replicas: i32,
-    pub fully_labeled_replicas: i32,
-    pub ready_replicas: i32,
-    pub available_replicas: i32,
-    pub terminating_replicas: Option<i32>,
-    pub observed_generation: i64,
-    pub conditions: Vec<Condition>,
+pub(crate) struct ReplicaStatus {
+    pub(crate) replicas: i32,
+    pub(crate) fully_labeled_replicas: i32,
+    pub(crate) ready_replicas: i32,
+    pub(crate) available_replicas: i32,
+    pub(crate) terminating_replicas: Option<i32>,
+    pub(crate) observed_generation: i64,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ReplicationController {
-    pub metadata: ObjectMeta,
-    pub spec: ReplicationControllerSpec,
-    pub status: ReplicaStatus,
+pub(crate) struct ReplicationController {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: ReplicationControllerSpec,
+    pub(crate) status: ReplicaStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ReplicationControllerSpec {
-    pub replicas: Option<i32>,
-    pub min_ready_seconds: i32,
-    pub selector: BTreeMap<String, String>,
-    pub template: Value,
+pub(crate) struct ReplicationControllerSpec {
+    pub(crate) replicas: Option<i32>,
+    pub(crate) min_ready_seconds: i32,
+    pub(crate) selector: BTreeMap<String, String>,
+    pub(crate) template: Value,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct PodDisruptionBudget {
-    pub metadata: ObjectMeta,
-    pub spec: BudgetSpec,
-    pub status: BudgetStatus,
+pub(crate) struct PodDisruptionBudget {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: BudgetSpec,
+    pub(crate) status: BudgetStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct BudgetSpec {
-    pub selector: Option<Value>,
-    pub min_available: Option<IntOrString>,
-    pub max_unavailable: Option<IntOrString>,
+pub(crate) struct BudgetSpec {
+    pub(crate) selector: Option<Value>,
+    pub(crate) min_available: Option<IntOrString>,
+    pub(crate) max_unavailable: Option<IntOrString>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct BudgetStatus {
-    pub observed_generation: i64,
-    pub disrupted_pods: BTreeMap<String, Time>,
-    pub disruptions_allowed: i32,
-    pub current_healthy: i32,
-    pub desired_healthy: i32,
-    pub expected_pods: i32,
-    pub conditions: Vec<Condition>,
+pub(crate) struct BudgetStatus {
+    pub(crate) observed_generation: i64,
+    pub(crate) disrupted_pods: BTreeMap<String, Time>,
+    pub(crate) disruptions_allowed: i32,
+    pub(crate) current_healthy: i32,
+    pub(crate) desired_healthy: i32,
+    pub(crate) expected_pods: i32,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 projected!(Deployment, NamespaceResourceScope);
@@ -139,13 +139,13 @@ projected!(ReplicationController, NamespaceResourceScope);
 projected!(PodDisruptionBudget, NamespaceResourceScope);
 
 impl Deployment {
-    pub fn replicas(&self) -> i32 {
+    pub(crate) fn replicas(&self) -> i32 {
         self.spec.replicas.unwrap_or(1)
     }
 }
 
 impl ReplicaSet {
-    pub fn replicas(&self) -> i32 {
+    pub(crate) fn replicas(&self) -> i32 {
         self.spec.replicas.unwrap_or(1)
     }
 }

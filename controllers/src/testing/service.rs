@@ -185,7 +185,6 @@ fn perform(
         _ => {
             let kind = match content_type {
                 "application/strategic-merge-patch+json" => PatchKind::Strategic,
-                "application/json-patch+json" => PatchKind::Json,
                 _ => PatchKind::Merge,
             };
             world.patch(place, kind, &body)

@@ -10,7 +10,7 @@ use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
 use crate::plan::PatchKind;
-use crate::run_controllers;
+use crate::run;
 use crate::testing::{Address, Fake, Place, World};
 
 /// Everything lives in the namespace `a`.
@@ -48,7 +48,7 @@ impl Leader {
             }
         });
         let settings = super::settings(kube::Client::new(service, "default"));
-        self.scope.spawn("controllers", run_controllers(settings, self.env.clone(), self.scope.child("controllers")));
+        self.scope.spawn("controllers", run(settings, self.env.clone(), self.scope.child("controllers")));
     }
 
     /// Starts a new term, with empty memory. It dies after this many writes.

@@ -1,7 +1,9 @@
-//! Controllers are chosen by name.
+//! Controllers are chosen by name, and by the settings.
 
-use super::{Env, Fake, settings};
-use crate::{Selection, builtin};
+use std::time::Duration;
+
+use super::{Cluster, Env, Fake, deployment, settings};
+use crate::{Selection, Settings, builtin};
 
 fn loops(list: &str) -> Vec<&'static str> {
     let selection = Selection::parse(list).unwrap();
@@ -29,4 +31,22 @@ fn a_list_that_cannot_be_meant_is_refused() {
     assert_eq!(error("job,-job"), "job is both enabled and disabled; name it once");
     assert_eq!(error("-job"), "no controller would run; write '*,-job' for all others");
     assert!(error("jobs").starts_with("unknown controller \"jobs\"; use one of: "));
+}
+
+/// How many ServiceAccounts, pods and storage classes exist a simulated minute after a Deployment of two replicas.
+async fn created(configure: fn(&mut Settings)) -> [usize; 3] {
+    let cluster = Cluster::configured(configure);
+    cluster.create("apps", "deployments", deployment(2, "web:1"));
+    cluster.env.clock.sleep(Duration::from_secs(60)).await;
+
+    let counts = ["serviceaccounts", "pods", "storageclasses"].map(|plural| cluster.fake.world().list(plural).len());
+    cluster.stop().await;
+    counts
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hub_creates_no_pods_and_local_storage_can_be_left_out() {
+    assert_eq!(created(|_| {}).await, [1, 2, 1]);
+    assert_eq!(created(|settings| settings.without_local_storage = true).await, [1, 2, 0]);
+    assert_eq!(created(|settings| settings.is_hub = true).await, [1, 0, 0]);
 }

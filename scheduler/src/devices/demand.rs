@@ -11,7 +11,7 @@ use super::claim::{Allocation, Claim, Readiness, Spec};
 use super::extended::{ExtendedClaim, class_of};
 use super::{ClaimKey, Devices, Tracked, result};
 use crate::node::NodeInfo;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// The entries that `status.reservedFor` can hold.
 const MAX_CONSUMERS: usize = 256;
@@ -21,7 +21,7 @@ const MAX_CHOICES: usize = 8;
 #[derive(Clone, Debug)]
 pub(crate) struct Demand<'a> {
     devices: &'a Devices,
-    pod: &'a PodData,
+    pod: &'a PodInfo,
     /// What keeps the pod off every node.
     pub(crate) obstacle: Option<String>,
     allocated: Vec<(ClaimKey, &'a Allocation)>,
@@ -31,14 +31,14 @@ pub(crate) struct Demand<'a> {
     /// For a node that has none of them by itself.
     extended: Option<Arc<ExtendedClaim>>,
     /// Nominated pods that it does not outrank, with their nodes, if pools span nodes.
-    pub(crate) nominees: Vec<(&'a PodData, &'a NodeInfo)>,
+    pub(crate) nominees: Vec<(&'a PodInfo, &'a NodeInfo)>,
 }
 
 /// The pods that are imagined to have left the node, and to have come to it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WhatIf<'a> {
-    pub(crate) removed: &'a [&'a PodData],
-    pub(crate) added: &'a [&'a PodData],
+    pub(crate) removed: &'a [&'a PodInfo],
+    pub(crate) added: &'a [&'a PodInfo],
 }
 
 /// The allocation of each claim that had none, and the claim for extended resources.
@@ -49,7 +49,7 @@ type Open<'a> = (&'a ClaimKey, &'a str, &'a Spec);
 
 impl<'a> Demand<'a> {
     /// None for a pod that needs no devices.
-    pub(crate) fn of(devices: &'a Devices, pod: &'a PodData) -> Option<Self> {
+    pub(crate) fn of(devices: &'a Devices, pod: &'a PodInfo) -> Option<Self> {
         pod.devices.as_ref()?;
         let requested = pod.requests.iter().filter(|(_, count)| *count > 0);
         let resources: Vec<_> =
@@ -201,7 +201,7 @@ impl<'a> Demand<'a> {
     }
 
     /// Gives back the devices of the claims that only `removed` pods have.
-    fn release(&self, offers: &mut [Offer<'_>], removed: &[&PodData]) {
+    fn release(&self, offers: &mut [Offer<'_>], removed: &[&PodInfo]) {
         let is_removed = |uid: &String| removed.iter().any(|pod| pod.uid == *uid);
         let keys: BTreeSet<&ClaimKey> = removed.iter().flat_map(|pod| self.devices.claims_of(&pod.key)).collect();
         let claims = keys.into_iter().filter(|key| !self.has(key)).filter_map(|key| self.devices.claims.get(key));
@@ -264,7 +264,7 @@ impl<'a> Demand<'a> {
 }
 
 /// Whether the pod can become a consumer of an allocated claim.
-fn check_joinable(tracked: &Tracked, claim: &Claim, pod: &PodData) -> Result<(), String> {
+fn check_joinable(tracked: &Tracked, claim: &Claim, pod: &PodInfo) -> Result<(), String> {
     if let (None, Readiness::Failed(why)) = (&tracked.assumed, &claim.readiness) {
         return Err(why.clone());
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::ClaimKey;
 use super::claim::{Class, Spec, field};
 use super::selector::Selectors;
-use crate::pod::{ContainerRequests, PodData};
+use crate::pod::{ContainerRequests, PodInfo};
 
 /// Before a class's name: the extended resource that every class is.
 pub(crate) const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
@@ -34,7 +34,7 @@ pub(super) fn class_of<'a>(classes: &'a BTreeMap<String, Class>, resource: &str)
 
 impl ExtendedClaim {
     /// `resources` come with their classes.
-    pub(super) fn new(pod: &PodData, resources: &[(&str, &str)]) -> Self {
+    pub(super) fn new(pod: &PodInfo, resources: &[(&str, &str)]) -> Self {
         let containers = pod.devices.as_ref().map(|devices| devices.containers.as_slice()).unwrap_or_default();
         let (mut requests, mut mappings) = (Vec::new(), Vec::new());
         for (resource, class) in resources {
@@ -54,7 +54,7 @@ impl ExtendedClaim {
         Self { key, spec: Spec::read(&devices, &mut Selectors::default()), devices, mappings }
     }
 
-    pub(super) fn object(&self, pod: &PodData) -> Value {
+    pub(super) fn object(&self, pod: &PodInfo) -> Value {
         json!({
             "apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim",
             "metadata": {

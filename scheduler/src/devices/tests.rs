@@ -2,22 +2,23 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::schedule::{Decision, schedule_pod};
+use crate::filter::{Filter, FilterSet};
+use crate::schedule::{Decision, schedule};
 use crate::victims::Policy;
-use crate::view::ClusterView;
+use crate::view::View;
 use crate::{planner, preemption, profile};
 
 fn key(name: &str) -> PodKey {
     ("a".to_owned(), name.to_owned())
 }
 
-fn put_cluster_object(view: &mut ClusterView, kind: Kind, name: &str, spec: &Value) {
+fn put_cluster_object(view: &mut View, kind: Kind, name: &str, spec: &Value) {
     view.devices.put(kind, &(String::new(), name.to_owned()), Some(&json!({"spec": spec})));
 }
 
 /// The class `gpu`, and the nodes `n0`…, each with a pool of these devices.
-fn cluster(nodes: &[Value]) -> ClusterView {
-    let mut view = ClusterView::default();
+fn cluster(nodes: &[Value]) -> View {
+    let mut view = View::default();
     let class = json!({"selectors": selectors("device.driver == 'd'"), "extendedResourceName": "example.com/gpu"});
     put_cluster_object(&mut view, Kind::Classes, "gpu", &class);
     for (number, devices) in nodes.iter().enumerate() {
@@ -55,29 +56,29 @@ fn requests(fields: &[Value]) -> Value {
     json!({"requests": fields.iter().enumerate().map(request).collect::<Vec<_>>()})
 }
 
-fn put_claim(view: &mut ClusterView, name: &str, devices: &Value, status: &Value) {
+fn put_claim(view: &mut View, name: &str, devices: &Value, status: &Value) {
     let metadata = json!({"uid": name, "finalizers": ["resource.kubernetes.io/delete-protection"]});
     let claim = json!({"metadata": metadata, "spec": {"devices": devices}, "status": status});
     view.devices.put(Kind::Claims, &key(name), Some(&claim));
 }
 
-fn pod(name: &str, claim: &str, node: &str, priority: i64) -> PodData {
+fn pod(name: &str, claim: &str, node: &str, priority: i64) -> PodInfo {
     let spec =
         json!({"nodeName": node, "priority": priority, "resourceClaims": [{"name": "c", "resourceClaimName": claim}]});
-    PodData::from_json(&json!({"metadata": {"name": name, "namespace": "a", "uid": name}, "spec": spec})).unwrap()
+    PodInfo::from_json(&json!({"metadata": {"name": name, "namespace": "a", "uid": name}, "spec": spec})).unwrap()
 }
 
 /// The claims of the pod's binding, or why it finds no node.
-fn assume(view: &mut ClusterView, pod: &PodData) -> Result<Vec<Value>, String> {
-    match schedule_pod(&profile::DEFAULT, view, pod, 0) {
-        Decision::Bind { node } => view.put_pod(PodData { node_name: node, ..pod.clone() }),
+fn assume(view: &mut View, pod: &PodInfo) -> Result<Vec<Value>, String> {
+    match schedule(&profile::DEFAULT, view, pod, 0) {
+        Decision::Bind { node } => view.put_pod(PodInfo { node_name: node, ..pod.clone() }),
         Decision::Unschedulable(diagnosis) => return Err(diagnosis.to_string()),
     }
     Ok(view.devices.writes([pod]).claims.into_values().collect())
 }
 
 /// Assumes a pod with a new claim of its name. Returns its devices as `POOL/DEVICE …`, or why it gets none.
-fn allocate(view: &mut ClusterView, name: &str, devices: &Value) -> String {
+fn allocate(view: &mut View, name: &str, devices: &Value) -> String {
     put_claim(view, name, devices, &Value::Null);
     assume(view, &pod(name, name, "", 0)).map_or_else(|why| why, |claims| named(&claims[0]["allocation"]))
 }
@@ -89,7 +90,7 @@ fn named(allocation: &Value) -> String {
 }
 
 /// As the watches show a binding.
-fn confirm(view: &mut ClusterView, name: &str, devices: &Value) {
+fn confirm(view: &mut View, name: &str, devices: &Value) {
     let (unbound, node) = (pod(name, name, "", 0), view.placed(&key(name)).unwrap().node_name.clone());
     let allocation = view.devices.writes([&unbound]).claims[name]["allocation"].clone();
     view.put_pod(pod(name, name, &node, 0));
@@ -264,9 +265,9 @@ fn a_device_that_all_nodes_reach_is_freed_on_another_node() {
         confirm(&mut view, name, &one);
     }
     put_claim(&mut view, "high", &requests(&[json!({"count": 2})]), &Value::Null);
-    let (high, rank) = ([pod("high", "high", "", 9)], |other: &PodData| (other.priority < 9).then_some(0));
+    let (high, rank) = ([pod("high", "high", "", 9)], |other: &PodInfo| (other.priority < 9).then_some(0));
     assert_eq!(preemption::select_victims(&view, &high[0], 0), None);
-    let mut choose = |view: &ClusterView, pod: &PodData| schedule_pod(&profile::DEFAULT, view, pod, 0);
+    let mut choose = |view: &View, pod: &PodInfo| schedule(&profile::DEFAULT, view, pod, 0);
     let plan = planner::plan(&mut view, &planner::Claim::all_of(&high), &mut choose, Some(&Policy::ranking(&rank)));
     assert_eq!(plan.unwrap().victims.len(), 2);
     assert!(allocate(&mut view, "low", &one).contains("too few devices are free"));
@@ -285,19 +286,29 @@ fn a_gang_that_shares_a_claim_tries_each_node() {
     put_claim(&mut view, "shared", &requests(&[json!({})]), &Value::Null);
     let members = ["a", "b", "c"].map(|name| pod(name, "shared", "", 0));
     let topology = planner::Topology::implied_by(&view, &members);
-    let mut choose = |view: &ClusterView, pod: &PodData| schedule_pod(&profile::DEFAULT, view, pod, 0);
+    let mut choose = |view: &View, pod: &PodInfo| schedule(&profile::DEFAULT, view, pod, 0);
     let plan =
         planner::plan(&mut view, &planner::Claim { topology, ..planner::Claim::all_of(&members) }, &mut choose, None);
     assert!(plan.unwrap().placements.iter().all(|pod| pod.node_name == "n2"));
 }
 
 #[test]
+fn a_missing_claim_keeps_a_pod_off_every_node() {
+    let view = cluster(&[gpus(1)]);
+    let pod = pod("p", "absent", "", 0);
+    let obstacle = r#"resourceclaim "absent" not found"#;
+
+    let Decision::Unschedulable(diagnosis) = schedule(&profile::DEFAULT, &view, &pod, 0) else { panic!("it fits") };
+    assert_eq!(diagnosis.obstacle.as_deref(), Some(obstacle));
+    assert_eq!(diagnosis.rules, FilterSet::new(&[Filter::DeviceClaims]));
+    assert!(crate::explain::explain(&view, &pod).contains(obstacle));
+}
+
+#[test]
 fn why_names_what_helps_a_claim() {
     let mut view = cluster(&[gpus(1)]);
     put_claim(&mut view, "a", &requests(&[json!({"count": 2})]), &Value::Null);
-    assert!(
-        crate::explain::explain_pod(&view, &pod("a", "a", "", 0)).ends_with("`kubectl get resourceslices -o yaml`\n")
-    );
+    assert!(crate::explain::explain(&view, &pod("a", "a", "", 0)).ends_with("`kubectl get resourceslices -o yaml`\n"));
 }
 
 #[test]
@@ -323,7 +334,7 @@ fn an_extended_resource_becomes_a_claim_unless_the_node_has_it() {
         |name: &str, count: usize| json!({"name": name, "resources": {"requests": {"example.com/gpu": count}}});
     let spec = json!({"initContainers": [asking("i", 3), asking("j", 1)], "containers": [asking("c", 2)]});
     let pod =
-        PodData::from_json(&json!({"metadata": {"name": "p", "namespace": "a", "uid": "p"}, "spec": spec})).unwrap();
+        PodInfo::from_json(&json!({"metadata": {"name": "p", "namespace": "a", "uid": "p"}, "spec": spec})).unwrap();
     let claims = assume(&mut cluster(&[gpus(2), gpus(3)]), &pod).unwrap();
     assert_eq!(named(&claims[0]["allocation"]), "n1/g0 n1/g1 n1/g2");
     let mappings = claims[0]["requestMappings"].as_array().unwrap().iter();

@@ -1,6 +1,6 @@
 //! Explains a pod by the messages that the scheduler and the quota pools have recorded, which its namespace may read.
 
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// What a pod waits for, with the recorded message.
 #[derive(Clone, Copy, Debug)]
@@ -133,7 +133,7 @@ pub(crate) fn note(wait: Wait<'_>) -> Option<String> {
 }
 
 /// The whole explanation, for a client that may not read the nodes.
-pub(crate) fn alone(pod: &PodData, nominated: Option<&str>, wait: Wait<'_>) -> String {
+pub(crate) fn alone(pod: &PodInfo, nominated: Option<&str>, wait: Wait<'_>) -> String {
     let (namespace, name) = &pod.key;
     if !pod.node_name.is_empty() {
         return format!("pod {namespace}/{name} is on node {}.\n", pod.node_name);

@@ -1,20 +1,19 @@
 //! A node as the filters see it: what stands on it, plus and minus the pods of a what-if. Nothing is copied.
 
 use crate::node::NodeInfo;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::row::{Amounts, Row};
-use crate::view::{NodeEntry, NodeRef};
+use crate::view::{NodeRef, NodeState};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate<'a> {
-    state: &'a NodeEntry,
+    state: &'a NodeState,
     pub(super) row: &'a Row,
-    /// `None` for a node that is not the view's own.
-    pub(super) slot: Option<usize>,
+    pub(super) slot: usize,
     pub(super) free: Amounts,
     pub(super) free_pods: i64,
-    pub(super) added: Vec<&'a PodData>,
-    pub(super) removed: Vec<&'a PodData>,
+    pub(super) added: Vec<&'a PodInfo>,
+    pub(super) removed: Vec<&'a PodInfo>,
 }
 
 impl<'a> Candidate<'a> {
@@ -30,25 +29,25 @@ impl<'a> Candidate<'a> {
         &self.state.node
     }
 
-    pub(super) fn pods(&self) -> impl Iterator<Item = &'a PodData> {
-        let stays = |pod: &&PodData| !self.removed.iter().any(|gone| std::ptr::eq(*gone, *pod));
+    pub(super) fn pods(&self) -> impl Iterator<Item = &'a PodInfo> {
+        let stays = |pod: &&PodInfo| !self.removed.iter().any(|gone| std::ptr::eq(*gone, *pod));
         self.state.pods.values().filter(stays).chain(self.added.iter().copied())
     }
 
     /// What is left of any resource; the fields have the common ones without a look-up.
     pub(super) fn free_of(&self, resource: &str) -> i64 {
-        let sum = |pods: &[&PodData]| pods.iter().map(|pod| pod.requests.get(resource)).fold(0, i64::saturating_add);
+        let sum = |pods: &[&PodInfo]| pods.iter().map(|pod| pod.requests.get(resource)).fold(0, i64::saturating_add);
         self.state.free(resource).saturating_add(sum(&self.removed)).saturating_sub(sum(&self.added))
     }
 
     /// As if one of the node's own pods had left.
-    pub(crate) fn remove(&mut self, pod: &'a PodData) {
+    pub(crate) fn remove(&mut self, pod: &'a PodInfo) {
         self.removed.push(pod);
         self.count(pod, -1);
     }
 
     /// As if the pod stood on the node; undoes [`Self::remove`].
-    pub(crate) fn add(&mut self, pod: &'a PodData) {
+    pub(crate) fn add(&mut self, pod: &'a PodInfo) {
         match self.removed.iter().position(|gone| std::ptr::eq(*gone, pod)) {
             Some(at) => {
                 self.removed.swap_remove(at);
@@ -58,7 +57,7 @@ impl<'a> Candidate<'a> {
         self.count(pod, 1);
     }
 
-    fn count(&mut self, pod: &PodData, delta: i64) {
+    fn count(&mut self, pod: &PodInfo, delta: i64) {
         let requests = Amounts::of(&pod.requests);
         self.free.cpu = self.free.cpu.saturating_sub(requests.cpu.saturating_mul(delta));
         self.free.memory = self.free.memory.saturating_sub(requests.memory.saturating_mul(delta));

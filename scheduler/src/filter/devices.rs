@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use super::{Candidate, CycleState, Filter, Status};
 use crate::devices::{Budget, Demand, Failure, WhatIf};
-use crate::pod::PodData;
-use crate::view::ClusterView;
+use crate::pod::PodInfo;
+use crate::view::View;
 
 #[derive(Clone, Debug)]
 pub(super) struct Needs<'a> {
@@ -16,9 +16,9 @@ pub(super) struct Needs<'a> {
 }
 
 impl<'a> Needs<'a> {
-    pub(super) fn of(view: &'a ClusterView, pod: &'a PodData) -> Option<Self> {
+    pub(super) fn of(view: &'a View, pod: &'a PodInfo) -> Option<Self> {
         let mut demand = Demand::of(&view.devices, pod)?;
-        let holds = |other: &PodData| other.priority >= pod.priority && other.key != pod.key && other.devices.is_some();
+        let holds = |other: &PodInfo| other.priority >= pod.priority && other.key != pod.key && other.devices.is_some();
         let nominees = view.preemption.all_nominated().filter(|(other, _)| holds(other));
         demand.nominees = nominees.filter_map(|(other, node)| Some((other, &view.node(node)?.node))).collect();
         if !demand.nominees.is_empty() && !view.devices.span_nodes() {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Candidate, CycleState, Filter, Status};
 use crate::node::NodeInfo;
-use crate::pod::PodData;
-use crate::view::ClusterView;
+use crate::pod::PodInfo;
+use crate::view::View;
 use crate::view::row::Row;
 use crate::view::symbol::Symbol;
 use crate::view::tally::{Held, Query, Tally};
@@ -37,7 +37,7 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 impl<'a> Neighbours<'a> {
-    pub(super) fn of(view: &'a ClusterView, pod: &PodData) -> Self {
+    pub(super) fn of(view: &'a View, pod: &PodInfo) -> Self {
         let (required, labels) = (&pod.affinity.required, view.namespace_labels(pod.namespace()));
         let wanted =
             required.iter().map(|term| Query::Terms { terms: required.clone(), key: term.topology_key.clone() });
@@ -50,7 +50,7 @@ impl<'a> Neighbours<'a> {
     }
 
     /// As if `other` were added to (1) or removed from (-1) `node`.
-    pub(super) fn change(&mut self, view: &ClusterView, pod: &PodData, other: &PodData, node: &NodeInfo, delta: i64) {
+    pub(super) fn change(&mut self, view: &View, pod: &PodInfo, other: &PodInfo, node: &NodeInfo, delta: i64) {
         for tally in self.wanted.iter_mut().chain(&mut self.avoided) {
             tally.change(view, other, node, delta);
         }

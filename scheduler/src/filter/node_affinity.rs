@@ -4,7 +4,7 @@ use quorate_api::placement::chooses_node;
 
 use super::{Candidate, CycleState, Filter, Status};
 use crate::node::NodeInfo;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     let chosen = cycle.selection.as_ref()?.get_or(candidate.slot, || matches(cycle.pod, candidate.node()));
@@ -12,6 +12,6 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 /// Whether selector and required affinity let the pod onto the node.
-fn matches(pod: &PodData, node: &NodeInfo) -> bool {
+fn matches(pod: &PodInfo, node: &NodeInfo) -> bool {
     chooses_node(&pod.spec, &node.name, &node.labels)
 }

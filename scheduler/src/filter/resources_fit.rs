@@ -3,7 +3,7 @@
 use quorate_api::requests::{CPU, MEMORY};
 
 use super::{Candidate, CycleState, Filter, Status};
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::row::Amounts;
 
 /// A pod's requests, taken apart once for a decision.
@@ -14,7 +14,7 @@ pub(super) struct Requests<'a> {
 }
 
 impl<'a> Requests<'a> {
-    pub(super) fn of(pod: &'a PodData) -> Self {
+    pub(super) fn of(pod: &'a PodInfo) -> Self {
         let others = pod.requests.iter().filter(|(name, wanted)| *wanted > 0 && ![CPU, MEMORY].contains(name));
         Self { common: Amounts::of(&pod.requests), others: others.collect() }
     }

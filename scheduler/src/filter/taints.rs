@@ -2,7 +2,7 @@
 
 use super::{Candidate, CycleState, Filter, Status};
 use crate::node::NodeInfo;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     let is_repelled = !candidate.row.is_plain && !tolerates(cycle.pod, candidate.node());
@@ -10,7 +10,7 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 /// Whether the pod tolerates every taint that keeps pods away.
-fn tolerates(pod: &PodData, node: &NodeInfo) -> bool {
+fn tolerates(pod: &PodInfo, node: &NodeInfo) -> bool {
     let tolerations = pod.list(&["tolerations"]);
     node.taints.iter().filter(|taint| taint.repels()).all(|taint| taint.is_tolerated(tolerations))
 }

@@ -3,8 +3,8 @@
 
 use super::{Candidate, CycleState, Filter, Status};
 use crate::constraint::Spread;
-use crate::pod::PodData;
-use crate::view::ClusterView;
+use crate::pod::PodInfo;
+use crate::view::View;
 use crate::view::row::Row;
 use crate::view::tally::{Query, Tally};
 
@@ -21,7 +21,7 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 /// The counts of the pod's hard constraints, over all nodes that have every one of their topology keys.
-pub(super) fn counts<'a>(view: &ClusterView, pod: &'a PodData) -> Vec<Count<'a>> {
+pub(super) fn counts<'a>(view: &View, pod: &'a PodInfo) -> Vec<Count<'a>> {
     let hard = || pod.spread.iter().filter(|constraint| constraint.hard);
     let count = |constraint: &'a Spread| {
         let keys = hard().map(|each| each.topology_key.clone()).collect();

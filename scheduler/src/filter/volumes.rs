@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Candidate, CycleState, Filter, Status};
 use crate::node::NodeInfo;
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::storage::{Request, Volume};
-use crate::view::{Claim, ClusterView};
+use crate::view::{Claim, View};
 
 const BIND_CONFLICT: &str = "node(s) didn't find available persistent volumes to bind";
 const NODE_CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
@@ -39,7 +39,7 @@ pub(crate) enum Choice {
 }
 
 impl<'a> Needs<'a> {
-    pub(crate) fn of(view: &'a ClusterView, pod: &PodData) -> Self {
+    pub(crate) fn of(view: &'a View, pod: &PodInfo) -> Self {
         let (storage, mut needs) = (&view.storage, Self::default());
         for (name, claim) in claims(view, pod) {
             let key = (pod.namespace().to_owned(), name.clone());
@@ -70,17 +70,17 @@ impl<'a> Needs<'a> {
         needs
     }
 
-    pub(super) fn remove(&mut self, gone: &PodData) {
+    pub(super) fn remove(&mut self, gone: &PodInfo) {
         self.rivals.remove(&gone.key);
     }
 
     /// Undoes [`Self::remove`].
-    pub(super) fn restore(&mut self, original: &Self, pod: &PodData) {
+    pub(super) fn restore(&mut self, original: &Self, pod: &PodInfo) {
         self.rivals.extend(original.rivals.get(&pod.key));
     }
 
     /// A choice for each unbound claim, or why the node will not do.
-    pub(crate) fn choose(&self, view: &ClusterView, node: &NodeInfo) -> Result<Vec<(PodKey, Choice)>, &'static str> {
+    pub(crate) fn choose(&self, view: &View, node: &NodeInfo) -> Result<Vec<(PodKey, Choice)>, &'static str> {
         if let Some(refusal) = self.refusal {
             return Err(refusal);
         }
@@ -110,7 +110,7 @@ impl<'a> Needs<'a> {
         Ok(choices)
     }
 
-    fn exceeds_limit(&self, view: &ClusterView, candidate: &Candidate<'_>) -> bool {
+    fn exceeds_limit(&self, view: &View, candidate: &Candidate<'_>) -> bool {
         let storage = &view.storage;
         self.attachments.iter().any(|(driver, wanted)| {
             let Some(limit) = storage.attach_limit(&candidate.node().name, driver) else { return false };
@@ -146,7 +146,7 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 /// What is wrong with the pod's claims whatever the node.
-pub(super) fn missing(view: &ClusterView, pod: &PodData) -> Option<String> {
+pub(super) fn missing(view: &View, pod: &PodInfo) -> Option<String> {
     let mut troubles = claims(view, pod).filter_map(|(name, claim)| match claim {
         None if pod.claims.get(name) == Some(&true) => {
             Some(format!("waiting for ephemeral volume controller to create the persistentvolumeclaim \"{name}\""))
@@ -177,7 +177,7 @@ pub(super) fn missing(view: &ClusterView, pod: &PodData) -> Option<String> {
     troubles.next().or_else(unbound)
 }
 
-fn claims<'a>(view: &'a ClusterView, pod: &'a PodData) -> impl Iterator<Item = (&'a String, Option<&'a Claim>)> {
+fn claims<'a>(view: &'a View, pod: &'a PodInfo) -> impl Iterator<Item = (&'a String, Option<&'a Claim>)> {
     pod.claims.keys().map(move |name| (name, view.claim(pod.namespace(), name)))
 }
 

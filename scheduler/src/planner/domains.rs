@@ -7,8 +7,8 @@ use quorate_api::requests::PODS;
 use serde_json::json;
 
 use crate::filter::{CycleState, Filter};
-use crate::pod::PodData;
-use crate::view::{ClusterView, NodeRef};
+use crate::pod::PodInfo;
+use crate::view::{NodeRef, View};
 
 /// Domains that seem to have room and are tried for one plan.
 const MAX_DOMAINS: usize = 256;
@@ -28,7 +28,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     /// The first member of such a gang fits anywhere, and may choose a domain that is too small for the rest.
-    pub(crate) fn implied_by(view: &ClusterView, members: &[PodData]) -> Option<Self> {
+    pub(crate) fn implied_by(view: &View, members: &[PodInfo]) -> Option<Self> {
         let mut seen = BTreeSet::new();
         let mut claims = members.iter().flat_map(|pod| pod.device_claims().filter_map(|claim| claim.key(pod)));
         let by_claim = claims.any(|key| !seen.insert(key)).then(|| HOST.to_owned());
@@ -36,7 +36,7 @@ impl Topology {
         Some(Self { key, domain: None, is_required: false })
     }
 
-    fn key_of_affinity(view: &ClusterView, members: &[PodData]) -> Option<String> {
+    fn key_of_affinity(view: &View, members: &[PodInfo]) -> Option<String> {
         let pod = members.iter().find(|pod| !pod.affinity.required.is_empty())?;
         let labels = view.namespace_labels(pod.namespace());
         let term = pod.affinity.required.iter().find(|term| members.iter().any(|other| term.matches(other, labels)))?;
@@ -45,7 +45,7 @@ impl Topology {
 }
 
 /// The pod with a node selector for the domain.
-pub(crate) fn confine(pod: &PodData, key: &str, domain: &str) -> PodData {
+pub(crate) fn confine(pod: &PodInfo, key: &str, domain: &str) -> PodInfo {
     let mut pod = pod.clone();
     let selector = Arc::make_mut(&mut pod.spec).entry("nodeSelector").or_insert_with(|| json!({}));
     // No label has a value with a space, so a pod that selects another domain fits nowhere.
@@ -56,8 +56,8 @@ pub(crate) fn confine(pod: &PodData, key: &str, domain: &str) -> PodData {
 /// The domains that may hold `needed` members, in the order to try them: the fullest that holds all members first, which
 /// keeps the large ones whole. If none may, the roomiest is returned, so that the shortfall has a cause.
 pub(super) fn worth_trying(
-    view: &ClusterView,
-    members: &[PodData],
+    view: &View,
+    members: &[PodInfo],
     needed: usize,
     topology: &Topology,
     evicts: bool,
@@ -65,7 +65,7 @@ pub(super) fn worth_trying(
     if let Some(domain) = &topology.domain {
         return vec![domain.clone()];
     }
-    let mut shapes: Vec<&PodData> = Vec::new();
+    let mut shapes: Vec<&PodInfo> = Vec::new();
     for pod in members {
         if shapes.len() <= MAX_SHAPES && !shapes.iter().any(|own| is_alike(own, pod)) {
             shapes.push(pod);
@@ -110,7 +110,7 @@ pub(super) fn worth_trying(
 }
 
 /// Whether both fit on the same nodes. Claims that are made from one template differ only in their names.
-fn is_alike(one: &PodData, other: &PodData) -> bool {
+fn is_alike(one: &PodInfo, other: &PodInfo) -> bool {
     let are_replicas = one.controller.is_some()
         && one.controller == other.controller
         && one.device_claims().all(|claim| claim.is_generated);

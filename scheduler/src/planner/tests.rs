@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use super::*;
 use crate::node::{NodeInfo, ZONE_LABEL};
 use crate::pod::PodKey;
-use crate::schedule::schedule_pod;
+use crate::schedule::schedule;
 use crate::{preemption, profile};
 
 /// A node of 8 CPUs for each letter, in the zone of that name.
-fn cluster(zones: &str, pods: &[(usize, i64, i64)]) -> ClusterView {
-    let mut view = ClusterView::default();
+fn cluster(zones: &str, pods: &[(usize, i64, i64)]) -> View {
+    let mut view = View::default();
     for (number, zone) in zones.chars().enumerate() {
         let metadata = json!({"name": format!("n{number}"), "labels": {ZONE_LABEL: zone}});
         let node = json!({"metadata": metadata, "status": {"allocatable": {"cpu": 8, "pods": 110}}});
@@ -28,20 +28,20 @@ fn cluster(zones: &str, pods: &[(usize, i64, i64)]) -> ClusterView {
 }
 
 /// The part of the name before a dash is its label `app` and its role.
-fn pod(name: &str, cpus: i64, mut spec: Value) -> PodData {
+fn pod(name: &str, cpus: i64, mut spec: Value) -> PodInfo {
     spec["containers"] = json!([{"resources": {"requests": {"cpu": cpus}}}]);
     let app = name.split('-').next();
     let labels = json!({"app": app, "scheduling.quorate.io/role": app});
-    PodData::from_json(&json!({"metadata": {"namespace": "a", "name": name, "labels": labels}, "spec": spec})).unwrap()
+    PodInfo::from_json(&json!({"metadata": {"namespace": "a", "name": name, "labels": labels}, "spec": spec})).unwrap()
 }
 
-fn gang(count: usize, cpus: i64, spec: &Value) -> Vec<PodData> {
+fn gang(count: usize, cpus: i64, spec: &Value) -> Vec<PodInfo> {
     (0..count).map(|number| pod(&format!("train-{number}"), cpus, spec.clone())).collect()
 }
 
-fn planned(view: &mut ClusterView, claim: &Claim<'_>, preempts: bool) -> Result<Plan, Shortfall> {
-    let rank = |other: &PodData| preemption::rank(&claim.members[0], other, false);
-    let mut choose = |view: &ClusterView, pod: &PodData| schedule_pod(&profile::DEFAULT, view, pod, 0);
+fn planned(view: &mut View, claim: &Claim<'_>, preempts: bool) -> Result<Plan, Shortfall> {
+    let rank = |other: &PodInfo| preemption::rank(&claim.members[0], other, false);
+    let mut choose = |view: &View, pod: &PodInfo| schedule(&profile::DEFAULT, view, pod, 0);
     plan(view, claim, &mut choose, Some(&Policy::ranking(&rank)).filter(|_| preempts))
 }
 
@@ -51,7 +51,7 @@ fn nodes(plan: &Plan) -> String {
     nodes.join(" ")
 }
 
-fn in_one_zone<'a>(members: &'a [PodData], domain: Option<&str>) -> Claim<'a> {
+fn in_one_zone<'a>(members: &'a [PodInfo], domain: Option<&str>) -> Claim<'a> {
     let topology = Topology { key: ZONE_LABEL.to_owned(), domain: domain.map(str::to_owned), is_required: true };
     Claim { topology: Some(topology), ..Claim::all_of(members) }
 }
@@ -124,9 +124,9 @@ proptest! {
         sizes in prop::collection::vec(1..9_i64, 1..5),
     ) {
         let mut view = cluster("aabb", &pods);
-        let members: Vec<PodData> =
+        let members: Vec<PodInfo> =
             sizes.iter().enumerate().map(|(at, cpus)| pod(&format!("train-{at}"), *cpus, json!({"priority": 3}))).collect();
-        let state = |view: &ClusterView| view.nodes().map(|own| own.pods.keys().cloned().collect()).collect::<Vec<Vec<PodKey>>>();
+        let state = |view: &View| view.nodes().map(|own| own.pods.keys().cloned().collect()).collect::<Vec<Vec<PodKey>>>();
         let before = state(&view);
         let plan = planned(&mut view, &Claim::all_of(&members), true).unwrap_or_default();
         prop_assert_eq!(state(&view), before);

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Plan;
 use crate::filter::CycleState;
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::preemption_state::Budget;
 use crate::victims::{self, LEAVING, Policy};
-use crate::view::ClusterView;
+use crate::view::View;
 
 /// Placements that are filtered again in search of victims that are not needed.
 const MAX_RECHECKS: usize = 50_000;
@@ -16,14 +16,14 @@ const MAX_RECHECKS: usize = 50_000;
 const MAX_DISTANT_VICTIMS: usize = 1024;
 
 pub(super) struct Trial<'v, 'p> {
-    pub(super) view: &'v mut ClusterView,
+    pub(super) view: &'v mut View,
     pub(super) policy: Option<Policy<'p>>,
-    placements: Vec<PodData>,
+    placements: Vec<PodInfo>,
     /// Each victim with its companions.
-    evicted: Vec<Vec<PodData>>,
-    leaving: Vec<PodData>,
+    evicted: Vec<Vec<PodInfo>>,
+    leaving: Vec<PodInfo>,
     /// Withdrawn, so that no member counts twice; each with its node.
-    nominees: Vec<(PodData, String)>,
+    nominees: Vec<(PodInfo, String)>,
     /// As they were before the first victim spent one.
     budgets: Option<BTreeMap<PodKey, Budget>>,
 }
@@ -46,7 +46,7 @@ impl Drop for Trial<'_, '_> {
 }
 
 impl<'v, 'p> Trial<'v, 'p> {
-    pub(super) fn new(view: &'v mut ClusterView, policy: Option<Policy<'p>>) -> Self {
+    pub(super) fn new(view: &'v mut View, policy: Option<Policy<'p>>) -> Self {
         let (placements, evicted, leaving, nominees) = Default::default();
         Self { view, policy, placements, evicted, leaving, nominees, budgets: None }
     }
@@ -59,13 +59,13 @@ impl<'v, 'p> Trial<'v, 'p> {
         self.nominees.extend(self.view.preemption.take_nominee(key));
     }
 
-    pub(super) fn place(&mut self, pod: PodData) {
+    pub(super) fn place(&mut self, pod: PodInfo) {
         self.withdraw(&pod.key);
         self.view.put_pod(pod.clone());
         self.placements.push(pod);
     }
 
-    fn rank(&self, pod: &PodData) -> Option<i64> {
+    fn rank(&self, pod: &PodInfo) -> Option<i64> {
         (self.policy.as_ref()?.rank)(pod)
     }
 
@@ -79,7 +79,7 @@ impl<'v, 'p> Trial<'v, 'p> {
 
     /// Takes the holders of devices that span nodes off the view: those that leave anyway, and with `evicts` the least important
     /// of the others, of which [`Self::finish`] puts back the needless ones. Returns whether there were any.
-    pub(super) fn clear_distant_holders(&mut self, pod: &PodData, evicts: bool) -> bool {
+    pub(super) fn clear_distant_holders(&mut self, pod: &PodInfo, evicts: bool) -> bool {
         if !pod.awaits_devices() || !self.view.devices.span_nodes() {
             return false;
         }
@@ -166,7 +166,7 @@ impl<'v, 'p> Trial<'v, 'p> {
         let mut holds = true;
         for placed in some() {
             if holds {
-                let pending = PodData { node_name: String::new(), ..placed.clone() };
+                let pending = PodInfo { node_name: String::new(), ..placed.clone() };
                 let (cycle, node) = (CycleState::new(self.view, &pending), self.view.node_ref(&placed.node_name));
                 holds = cycle.pre_filter().is_none() && node.is_some_and(|node| cycle.filter(node).is_none());
             }
@@ -182,9 +182,9 @@ impl<'v, 'p> Trial<'v, 'p> {
             return false;
         }
         let reaches_beyond_node =
-            |pod: &PodData| !pod.affinity.is_empty() || !pod.spread.is_empty() || !pod.claims.is_empty();
+            |pod: &PodInfo| !pod.affinity.is_empty() || !pod.spread.is_empty() || !pod.claims.is_empty();
         let are_entangled = self.placements.iter().any(reaches_beyond_node)
-            || (self.placements.iter().any(PodData::awaits_devices) && self.view.devices.span_nodes());
+            || (self.placements.iter().any(PodInfo::awaits_devices) && self.view.devices.span_nodes());
         let mut units = std::mem::take(&mut self.evicted);
         units.sort_by_cached_key(|unit| Reverse((self.rank(&unit[0]), unit.len())));
         let mut rechecks = 0;
@@ -199,7 +199,7 @@ impl<'v, 'p> Trial<'v, 'p> {
     }
 
     /// If so, the unit is back on the view.
-    fn can_stay(&mut self, unit: &[PodData], is_local: bool) -> bool {
+    fn can_stay(&mut self, unit: &[PodInfo], is_local: bool) -> bool {
         for pod in unit {
             self.policy.iter_mut().for_each(|policy| policy.spend(pod, -1));
             self.view.put_pod(pod.clone());

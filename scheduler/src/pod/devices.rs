@@ -4,7 +4,7 @@ use quorate_api::requests::Resources;
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
-use super::{PodData, PodKey};
+use super::{PodInfo, PodKey};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PodDevices {
@@ -79,12 +79,12 @@ impl ClaimReference {
         })
     }
 
-    pub(crate) fn key(&self, pod: &PodData) -> Option<PodKey> {
+    pub(crate) fn key(&self, pod: &PodInfo) -> Option<PodKey> {
         Some((pod.key.0.clone(), self.claim.clone()?))
     }
 }
 
-impl PodData {
+impl PodInfo {
     pub(crate) fn device_claims(&self) -> impl Iterator<Item = &ClaimReference> {
         self.devices.iter().flat_map(|devices| &devices.claims)
     }
@@ -96,5 +96,51 @@ impl PodData {
 
     pub(crate) fn awaits_generated_claims(&self) -> bool {
         self.device_claims().any(|reference| reference.claim.is_none())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn claims_come_from_spec_and_status_and_a_sidecar_is_no_init_container() {
+        let pod = json!({
+            "metadata": {"name": "p"},
+            "spec": {
+                "nodeName": "a",
+                "resourceClaims": [{"name": "shared", "resourceClaimName": "s"}, {"name": "made"}, {"name": "late"}, {"name": "unused"}],
+                "initContainers": [{"name": "init"}, {"name": "sidecar", "restartPolicy": "Always"}],
+                "containers": [{"name": "main", "resources": {"requests": {"example.com/gpu": "2"}}}],
+            },
+            "status": {
+                "resourceClaimStatuses": [{"name": "made", "resourceClaimName": "m"}, {"name": "unused"}],
+                "extendedResourceClaimStatus": {"resourceClaimName": "e"},
+            },
+        });
+        let devices = PodInfo::from_json(&pod).unwrap().devices.unwrap();
+
+        let claims: Vec<_> = devices
+            .claims
+            .iter()
+            .map(|own| (&*own.name, own.claim.as_deref(), own.is_generated, own.is_extended))
+            .collect();
+        let expected = [
+            ("shared", Some("s"), false, false),
+            ("made", Some("m"), true, false),
+            ("late", None, true, false),
+            ("", Some("e"), false, true),
+        ];
+        assert_eq!(claims, expected);
+
+        let containers: Vec<_> = devices
+            .containers
+            .iter()
+            .map(|own| (&*own.name, own.is_init, own.requests.get("example.com/gpu")))
+            .collect();
+        assert_eq!(containers, [("init", true, 0), ("sidecar", false, 0), ("main", false, 2)]);
+        assert!(!devices.is_unbound);
     }
 }

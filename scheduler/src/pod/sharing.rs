@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::requests::Resources;
 use serde_json::{Map, Value};
 
-use super::PodData;
+use super::PodInfo;
 
 /// Replicas arrive close together, in a list and in a rollout, so few values are worth comparing.
 const RECENT_MAX: usize = 8;
@@ -22,7 +22,7 @@ pub(crate) struct Sharing {
 
 impl Sharing {
     /// Replaces each part of `pod` by an equal one that was seen lately.
-    pub(crate) fn share(&mut self, pod: &mut PodData) {
+    pub(crate) fn share(&mut self, pod: &mut PodInfo) {
         self.labels.share(&mut pod.labels);
         self.requests.share(&mut pod.requests);
         self.requests.share(&mut pod.assumed_requests);
@@ -58,7 +58,7 @@ mod tests {
         let mut sharing = Sharing::default();
         let mut seen = |app: usize| {
             let metadata = json!({"name": "a", "labels": {"app": app.to_string()}});
-            let decoded = PodData::from_json(&json!({"metadata": metadata, "spec": {"tolerations": []}})).unwrap();
+            let decoded = PodInfo::from_json(&json!({"metadata": metadata, "spec": {"tolerations": []}})).unwrap();
             let mut pod = decoded.clone();
             sharing.share(&mut pod);
             assert_eq!(pod, decoded);

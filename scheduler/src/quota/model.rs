@@ -12,7 +12,7 @@ use super::WAITING;
 use super::status::quantity;
 use crate::api::{condition, key};
 use crate::gang::{Lifetime, Member, Rules};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 
 /// The type of a condition on one pod of a gang that is being evicted whole.
 pub(super) const DOOMED: &str = "scheduling.quorate.io/GangReclaimed";
@@ -173,7 +173,7 @@ pub(super) struct Pod {
     /// Of a ready pod, whose eviction spends a budget.
     pub(super) labels: Option<BTreeMap<String, String>>,
     /// Of a pending pod.
-    pub(super) placement: Option<Box<PodData>>,
+    pub(super) placement: Option<Box<PodInfo>>,
     pub(super) nominated: bool,
     pub(super) unschedulable: bool,
     /// Of a pending pod: its resourceVersion, and the message of its condition if that says that it waits for quota.
@@ -192,7 +192,7 @@ impl Pod {
         }
         let named = items(spec, "/resourceClaims").iter().chain(items(pod, "/status/resourceClaimStatuses"));
         let claims = named.filter_map(|own| Some(own["resourceClaimName"].as_str()?.to_owned())).collect();
-        let placement = if bound { None } else { PodData::from_json(pod).ok().map(Box::new) };
+        let placement = if bound { None } else { PodInfo::from_json(pod).ok().map(Box::new) };
         let lacks_claims = placement.as_ref().is_some_and(|own| own.awaits_generated_claims());
         let is_held = deleting || lacks_claims || !items(spec, "/schedulingGates").is_empty();
         if matches!(phase, "Succeeded" | "Failed") || (!bound && is_held) {

@@ -14,15 +14,15 @@ use crate::gang::{Lifetime, Member, Rules};
 use crate::link::{Admission, Standing, Verdict};
 use crate::node::NodeInfo;
 use crate::planner::{self, Claim};
-use crate::pod::PodData;
-use crate::schedule::schedule_pod;
-use crate::view::ClusterView;
+use crate::pod::PodInfo;
+use crate::schedule::{Decision, schedule};
+use crate::view::View;
 use crate::{profile, reclaim};
 
 /// A pool of whole CPUs whose evicted pods go at once and are replaced, as a controller would.
 struct World {
     spec: Spec,
-    view: ClusterView,
+    view: View,
     pods: Vec<Pods>,
     groups: Vec<BTreeMap<String, Rules>>,
     protected: BTreeSet<String>,
@@ -33,8 +33,8 @@ struct World {
     log: Vec<String>,
 }
 
-fn choose(view: &ClusterView, pod: &PodData) -> crate::Decision {
-    schedule_pod(&profile::DEFAULT, view, pod, 0)
+fn choose(view: &View, pod: &PodInfo) -> Decision {
+    schedule(&profile::DEFAULT, view, pod, 0)
 }
 
 /// Without the number that makes it unique.
@@ -51,7 +51,7 @@ impl World {
     fn on(nodes: &[i64], capacity: i64, tenants: &[(i64, i64)]) -> Self {
         let tenant = |(at, (weight, cpu)): (usize, &(i64, i64))| json!({"namespace": format!("t{at}"), "weight": weight, "guarantee": {"cpu": cpu}});
         let specs: Vec<Value> = tenants.iter().enumerate().map(tenant).collect();
-        let mut view = ClusterView::default();
+        let mut view = View::default();
         for (at, cpus) in nodes.iter().enumerate() {
             let node =
                 json!({"metadata": {"name": format!("n{at}")}, "status": {"allocatable": {"cpu": cpus, "pods": 999}}});
@@ -75,7 +75,7 @@ impl World {
         let id = format!("{:06}", self.created);
         let key = (format!("t{tenant}"), format!("{}.{id}", name(&pod)));
         let placement =
-            pod.placement.clone().map(|own| Box::new(PodData { key: key.clone(), uid: id.clone(), ..*own }));
+            pod.placement.clone().map(|own| Box::new(PodInfo { key: key.clone(), uid: id.clone(), ..*own }));
         self.pods[tenant].push(Arc::new(Pod { key, uid: id.clone(), created: id, bound: false, placement, ..pod }));
     }
 
@@ -296,7 +296,7 @@ fn a_guarantee_is_delivered_on_full_nodes_and_a_mere_share_is_not() {
 #[test]
 fn a_borrowers_replacement_cannot_preempt_the_pod_that_it_was_evicted_for() {
     let pod = |namespace: &str, uid: &str| {
-        PodData::from_json(&json!({"metadata": {"namespace": namespace, "name": "p", "uid": uid}, "spec": {}})).unwrap()
+        PodInfo::from_json(&json!({"metadata": {"namespace": namespace, "name": "p", "uid": uid}, "spec": {}})).unwrap()
     };
     let standing = [("borrowed", Standing::Borrowed), ("share", Standing::Share), ("guarantee", Standing::Guarantee)];
     let admission = Admission {
@@ -324,7 +324,7 @@ fn a_pod_that_the_plan_does_not_count_waits_while_its_pool_reclaims_for_another(
     let waits = |name: &str, promised: (&str, &str)| {
         let pod = json!({"metadata": {"namespace": "a", "name": name, "uid": name}, "spec": {}});
         let promised = (promised.0.to_owned(), promised.1.to_owned());
-        admission.reclaims_for_another(&PodData::from_json(&pod).unwrap(), [&promised].into_iter())
+        admission.reclaims_for_another(&PodInfo::from_json(&pod).unwrap(), [&promised].into_iter())
     };
     assert_eq!([waits("passed", ("a", "other")), waits("passed", ("b", "other"))], [Some("p"); 2]);
     assert_eq!([waits("passed", ("c", "other")), waits("passed", ("a", "passed"))], [None; 2]);

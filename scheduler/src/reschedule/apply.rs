@@ -16,7 +16,7 @@ use super::cluster::{Budget, Cluster, Facts, is_ready, owner_of};
 use super::plan::{Move, Plan};
 use super::{Error, Progress, Report, Request, goals, history};
 use crate::api::{self, ApiError, BUDGETS, NODES, PODS, RESERVATIONS, Subject};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::quota::quantity;
 use crate::reservation::{HELD, NO_SCHEDULER};
 
@@ -126,7 +126,7 @@ fn reservation_path(own: &Move) -> String {
 }
 
 /// A StatefulSet replaces a pod under the same name.
-fn next_name(pod: &PodData) -> Option<&str> {
+fn next_name(pod: &PodInfo) -> Option<&str> {
     pod.controller.as_ref().filter(|owner| owner.kind == "StatefulSet").map(|_| pod.key.1.as_str())
 }
 
@@ -250,7 +250,7 @@ impl<'a> Wave<'a> {
 
     /// What the evicted pods' moves still lack.
     async fn awaited(&self) -> Result<Option<String>, Error> {
-        let (moves, mut is_held, mut pods) = (&self.moves[..self.evicted], Vec::new(), Vec::<(PodData, bool)>::new());
+        let (moves, mut is_held, mut pods) = (&self.moves[..self.evicted], Vec::new(), Vec::<(PodInfo, bool)>::new());
         // Reservations first: one that a binding has consumed is then explained by the pods.
         for own in moves {
             is_held.push(self.client.get(&reservation_path(own)).await?.is_some());
@@ -260,14 +260,14 @@ impl<'a> Wave<'a> {
                 let uid = text(pod, "/metadata/uid");
                 if !self.earlier.contains(uid) || moves.iter().any(|own| own.pod.uid == uid) {
                     let is_up = is_ready(pod) || text(pod, "/status/phase") == "Succeeded";
-                    pods.extend(PodData::from_json(pod).ok().map(|info| (info, is_up)));
+                    pods.extend(PodInfo::from_json(pod).ok().map(|info| (info, is_up)));
                 }
             };
             api::each(self.client, &PODS, namespace, &mut note).await?;
         }
         let (old, mut new): (Vec<_>, Vec<_>) = pods.into_iter().partition(|(pod, _)| self.earlier.contains(&pod.uid));
         new.retain(|(pod, _)| !pod.node_name.is_empty());
-        let replaces = |own: &Move, pod: &PodData| {
+        let replaces = |own: &Move, pod: &PodInfo| {
             owner_of(pod) == owner_of(&own.pod) && next_name(&own.pod).is_none_or(|name| name == pod.key.1)
         };
         let (mut awaited, mut unplaced) = (None, Vec::new());

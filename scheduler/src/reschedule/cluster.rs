@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use super::history;
 use crate::api::{self, ApiError, BUDGETS, PODS, POOLS, RESERVATIONS, VOLUMES, condition, key};
 use crate::constraint::selector;
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::reservation::Reservation;
-use crate::view::ClusterView;
+use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// With the value `false`, either keeps a pod where it is.
@@ -33,14 +33,14 @@ pub(super) type OwnerKey = (String, String, String);
 
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
-    pub(super) view: ClusterView,
+    pub(super) view: View,
     pub(super) facts: Facts,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) pods: BTreeMap<PodKey, Pod>,
-    pub(super) pending: BTreeMap<PodKey, PodData>,
+    pub(super) pending: BTreeMap<PodKey, PodInfo>,
     pub(super) budgets: BTreeMap<PodKey, Budget>,
     /// Their next pod would not be the replacement: they have a pending pod, or a reservation.
     pub(super) busy_owners: BTreeSet<OwnerKey>,
@@ -96,7 +96,7 @@ impl Budget {
     }
 }
 
-pub(super) fn owner_of(pod: &PodData) -> Option<OwnerKey> {
+pub(super) fn owner_of(pod: &PodInfo) -> Option<OwnerKey> {
     pod.controller.as_ref().map(|owner| (pod.key.0.clone(), owner.kind.clone(), owner.name.clone()))
 }
 
@@ -185,7 +185,7 @@ impl Facts {
         let (key, spec, status) = (key(pod), &pod["spec"], &pod["status"]);
         let owner = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
         if text(spec, "/nodeName").is_empty()
-            && let Some(info) = PodData::from_json(pod).ok().filter(|info| !info.finished && !info.deleting)
+            && let Some(info) = PodInfo::from_json(pod).ok().filter(|info| !info.finished && !info.deleting)
         {
             self.busy_owners.extend(owner_of(&info));
             self.pending.insert(key.clone(), info);

@@ -11,7 +11,7 @@ use super::plan::{Move, Plan};
 use super::planner::{Motive, Planner, SAMPLE, unbound};
 use super::request::{Defragment, Request};
 use crate::filter::{CycleState, Filter};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 
 /// Leaves the view as the plan would leave the cluster.
 pub(super) fn plan(cluster: &mut Cluster, request: &Request) -> Plan {
@@ -90,7 +90,7 @@ impl Planner<'_> {
         let reason = format!("makes room for {name}");
         let (motive, as_it_is) = (self.motive(&reason, true), self.targets(&pod, 1, &|_| true).pop());
         match as_it_is.or_else(|| self.candidates(&pod).into_iter().find(|node| self.clear(&pod, *node, motive))) {
-            Some(node) => self.place(PodData { node_name: self.names[node].clone(), ..pod }),
+            Some(node) => self.place(PodInfo { node_name: self.names[node].clone(), ..pod }),
             None => self.plan.unmet.push(format!("no permitted moves make room for pod {name}")),
         }
     }
@@ -101,7 +101,7 @@ impl Planner<'_> {
         let names = shape.as_object().into_iter().flat_map(|shape| shape.keys());
         let tolerations: Vec<Value> = names.map(|key| json!({"key": key, "operator": "Exists"})).collect();
         let spec = json!({"containers": [{"resources": {"requests": shape}}], "tolerations": tolerations});
-        let Ok(pod) = PodData::from_json(&json!({"metadata": {"name": "shape"}, "spec": spec})) else { return };
+        let Ok(pod) = PodInfo::from_json(&json!({"metadata": {"name": "shape"}, "spec": spec})) else { return };
         let (motive, mut found) = (self.motive("defragments", true), 0);
         let mut nodes: Vec<usize> = self.candidates(&pod);
         // The first pass moves nothing. Each later one frees at most one more place on a node, cheapest first.
@@ -117,7 +117,7 @@ impl Planner<'_> {
                     found += 1;
                     gave.insert(node);
                     let key = (String::new(), format!("shape:{found}"));
-                    self.place(PodData { key, node_name: self.names[node].clone(), ..pod.clone() });
+                    self.place(PodInfo { key, node_name: self.names[node].clone(), ..pod.clone() });
                 }
             }
             nodes = self.candidates(&pod).into_iter().filter(|node| !may_move || gave.contains(node)).collect();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::cluster::{Budget, Facts, owner_of};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 
 /// Pods that are named as not moved.
 const SHOWN: usize = 20;
@@ -12,7 +12,7 @@ const SHOWN: usize = 20;
 #[derive(Clone, Debug)]
 pub(super) struct Move {
     /// On the node that it leaves.
-    pub(super) pod: PodData,
+    pub(super) pod: PodInfo,
     pub(super) to: String,
     pub(super) reason: String,
     /// The disruption budget that it spends.
@@ -40,7 +40,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn moves(&self) -> usize {
+    pub(crate) fn moves(&self) -> usize {
         self.waves.iter().map(Vec::len).sum()
     }
 

@@ -9,11 +9,11 @@ use super::cluster::{Cluster, Facts, owner_of};
 use super::plan::{Move, Plan, waves};
 use super::request::Request;
 use crate::filter::{CycleState, Status};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::profile;
-use crate::score::PLUGINS;
+use crate::score::SCORES;
 use crate::victims::{self, Policy};
-use crate::view::{ClusterView, NodeEntry, NodeRef};
+use crate::view::{NodeRef, NodeState, View};
 
 /// Feasible nodes compared for one move.
 pub(super) const SAMPLE: usize = 32;
@@ -38,7 +38,7 @@ pub(super) struct Motive<'a> {
 
 /// Nodes are named by their index in `names`.
 pub(super) struct Planner<'a> {
-    pub(super) view: &'a mut ClusterView,
+    pub(super) view: &'a mut View,
     pub(super) facts: &'a Facts,
     pub(super) request: &'a Request,
     pub(super) names: Vec<String>,
@@ -55,8 +55,8 @@ pub(super) struct Planner<'a> {
     probes: usize,
 }
 
-pub(super) fn unbound(pod: &PodData) -> PodData {
-    PodData { node_name: String::new(), ..pod.clone() }
+pub(super) fn unbound(pod: &PodInfo) -> PodInfo {
+    PodInfo { node_name: String::new(), ..pod.clone() }
 }
 
 impl<'a> Planner<'a> {
@@ -86,7 +86,7 @@ impl<'a> Planner<'a> {
         self.names.binary_search_by(|name| name.as_str().cmp(node)).ok()
     }
 
-    pub(super) fn state(&self, node: usize) -> Option<&NodeEntry> {
+    pub(super) fn state(&self, node: usize) -> Option<&NodeState> {
         self.view.node(&self.names[node])
     }
 
@@ -97,8 +97,8 @@ impl<'a> Planner<'a> {
     /// The pods of a node that a goal may want to move, largest first.
     pub(super) fn pods_on(&self, node: usize) -> Vec<PodKey> {
         let is_guest =
-            |pod: &&PodData| !pod.deleting && self.facts.pods.get(&pod.key).is_some_and(|own| !own.belongs_to_node);
-        let mut pods: Vec<&PodData> =
+            |pod: &&PodInfo| !pod.deleting && self.facts.pods.get(&pod.key).is_some_and(|own| !own.belongs_to_node);
+        let mut pods: Vec<&PodInfo> =
             self.state(node).into_iter().flat_map(|state| state.pods.values()).filter(is_guest).collect();
         pods.sort_by_key(|pod| Reverse((pod.requests.get(CPU), pod.requests.get(MEMORY))));
         pods.into_iter().map(|pod| pod.key.clone()).collect()
@@ -109,13 +109,13 @@ impl<'a> Planner<'a> {
             || self.facts.recent_moves + self.moves.len() >= self.request.limits.max_moves_per_hour
     }
 
-    pub(super) fn lift(&mut self, key: &PodKey) -> Option<PodData> {
+    pub(super) fn lift(&mut self, key: &PodKey) -> Option<PodInfo> {
         let pod = self.view.remove_pod(key)?;
         self.refresh(&pod.node_name);
         Some(pod)
     }
 
-    pub(super) fn place(&mut self, pod: PodData) {
+    pub(super) fn place(&mut self, pod: PodInfo) {
         let node = pod.node_name.clone();
         self.view.put_pod(pod);
         self.refresh(&node);
@@ -129,7 +129,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The budget that moving the pod would spend, or why it must stay. `pod` is as it stands on its node.
-    pub(super) fn permission(&mut self, pod: &PodData) -> Result<Option<PodKey>, String> {
+    pub(super) fn permission(&mut self, pod: &PodInfo) -> Result<Option<PodKey>, String> {
         let (facts, request, limits) = (self.facts, self.request, &self.request.limits);
         let own = facts.pods.get(&pod.key).filter(|own| own.uid == pod.uid && !pod.deleting).ok_or("it has changed")?;
         let owner = owner_of(pod);
@@ -142,7 +142,7 @@ impl<'a> Planner<'a> {
                 !request.namespaces.is_empty() && !request.namespaces.contains(&pod.key.0),
                 "its namespace is not selected",
             ),
-            (!request.scheduler_names.contains(&pod.scheduler_name), "it belongs to an outside scheduler"),
+            (!request.schedulers.names.contains(&pod.scheduler_name), "it belongs to an outside scheduler"),
             (!limits.move_jobs && owner.as_ref().is_some_and(|owner| owner.1 == "Job"), "it belongs to a Job"),
             (!limits.delete_empty_dir_data && own.has_empty_dir, "it has an emptyDir volume"),
             (limits.below_priority.is_some_and(|limit| pod.priority >= limit), "its priority is too high"),
@@ -176,7 +176,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Puts a lifted pod on `to`. Without permission or a target it goes back, and the plan says why.
-    pub(super) fn settle(&mut self, pod: PodData, to: Option<usize>, reason: &str) -> bool {
+    pub(super) fn settle(&mut self, pod: PodInfo, to: Option<usize>, reason: &str) -> bool {
         let permitted = self.permission(&pod);
         let (Ok(budget), Some(to)) = (permitted.clone(), to) else {
             self.plan
@@ -190,7 +190,7 @@ impl<'a> Planner<'a> {
         }
         let (to, awaits_ready) = (self.names[to].clone(), self.facts.pods.get(&pod.key).is_some_and(|own| own.ready));
         self.moved.insert(pod.key.clone());
-        self.place(PodData { node_name: to.clone(), ..pod.clone() });
+        self.place(PodInfo { node_name: to.clone(), ..pod.clone() });
         self.moves.push(Move { pod, to, reason: reason.to_owned(), budget, awaits_ready });
         true
     }
@@ -207,19 +207,19 @@ impl<'a> Planner<'a> {
     }
 
     /// What keeps an unbound pod off the node.
-    pub(super) fn filter(&mut self, pod: &PodData, node: usize) -> Option<Status> {
+    pub(super) fn filter(&mut self, pod: &PodInfo, node: usize) -> Option<Status> {
         self.probes += 1;
         CycleState::new(self.view, pod).filter(self.node_ref(node)?)
     }
 
     /// What the pod needs of each resource, with what each node has free. No column means that no node has any.
-    fn needs<'b>(free: &'b BTreeMap<String, Vec<i64>>, pod: &PodData) -> Option<Vec<(i64, &'b [i64])>> {
+    fn needs<'b>(free: &'b BTreeMap<String, Vec<i64>>, pod: &PodInfo) -> Option<Vec<(i64, &'b [i64])>> {
         let wanted = pod.requests.iter().filter(|(_, amount)| *amount > 0).chain([(PODS, 1)]);
         wanted.map(|(name, amount)| Some((amount, free.get(name)?.as_slice()))).collect()
     }
 
     /// Up to `wanted` open nodes that `accept` names and the filters pass.
-    pub(super) fn targets(&mut self, pod: &PodData, wanted: usize, accept: &dyn Fn(usize) -> bool) -> Vec<usize> {
+    pub(super) fn targets(&mut self, pod: &PodInfo, wanted: usize, accept: &dyn Fn(usize) -> bool) -> Vec<usize> {
         let (cycle, count, mut found) = (CycleState::new(self.view, pod), self.names.len(), Vec::new());
         let Some(needs) = Self::needs(&self.free, pod).filter(|_| cycle.pre_filter().is_none()) else { return found };
         for node in (self.cursor..count).chain(0..self.cursor) {
@@ -239,16 +239,16 @@ impl<'a> Planner<'a> {
     }
 
     /// Its scheduler does not spread pods, so neither may a plan.
-    pub(super) fn is_packed(&self, pod: &PodData) -> bool {
-        self.request.packing.contains(&pod.scheduler_name)
+    pub(super) fn is_packed(&self, pod: &PodInfo) -> bool {
+        self.request.schedulers.packing.contains(&pod.scheduler_name)
     }
 
     /// Comparable among these nodes only.
-    pub(super) fn preferences(&self, pod: &PodData, nodes: &[usize]) -> Vec<Preference> {
+    pub(super) fn preferences(&self, pod: &PodInfo, nodes: &[usize]) -> Vec<Preference> {
         let states: Vec<NodeRef<'_>> = nodes.iter().filter_map(|node| self.node_ref(*node)).collect();
         let mut all = vec![Preference::default(); states.len()];
         let is_packed = self.is_packed(pod) && pod.spread.is_empty();
-        for plugin in PLUGINS.iter().filter(|plugin| !is_packed || plugin.name != "PodTopologySpread") {
+        for plugin in SCORES.iter().filter(|plugin| !is_packed || plugin.name != "PodTopologySpread") {
             let Some(at) = PREFERENCES.iter().position(|name| *name == plugin.name) else { continue };
             for (own, rated) in all.iter_mut().zip((plugin.score)(self.view, pod, &states)) {
                 own[at] = rated;
@@ -257,7 +257,7 @@ impl<'a> Planner<'a> {
         all
     }
 
-    fn best(&self, pod: &PodData, nodes: &[usize], pack: bool) -> Option<usize> {
+    fn best(&self, pod: &PodInfo, nodes: &[usize], pack: bool) -> Option<usize> {
         let states: Vec<NodeRef<'_>> = nodes.iter().filter_map(|node| self.node_ref(*node)).collect();
         let at = if pack {
             let preferences = self.preferences(pod, nodes);
@@ -298,7 +298,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The open nodes, by how little they lack for the pod.
-    pub(super) fn candidates(&self, pod: &PodData) -> Vec<usize> {
+    pub(super) fn candidates(&self, pod: &PodInfo) -> Vec<usize> {
         let Some(needs) = Self::needs(&self.free, pod) else { return Vec::new() };
         let lack = |(amount, free): &(i64, &[i64]), node: usize| {
             (i128::from(*amount) - i128::from(free[node])).max(0) * 1000 / i128::from(*amount)
@@ -309,7 +309,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Moves pods off the node until the unbound pod fits there; all or nothing.
-    pub(super) fn clear(&mut self, pod: &PodData, node: usize, motive: Motive<'_>) -> bool {
+    pub(super) fn clear(&mut self, pod: &PodInfo, node: usize, motive: Motive<'_>) -> bool {
         let Some(status) = self.filter(pod, node) else { return true };
         if !status.is_resolvable || self.is_exhausted() {
             return false;
@@ -328,7 +328,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The fewest movable pods without which `pod` fits on the node, largest first.
-    fn in_the_way(&mut self, pod: &PodData, node: usize, depth: u32) -> Option<Vec<PodKey>> {
+    fn in_the_way(&mut self, pod: &PodInfo, node: usize, depth: u32) -> Option<Vec<PodKey>> {
         let mut movable = Vec::new();
         // Finding a target is the costly part, so the largest pods are tried before all are known.
         for key in self.pods_on(node) {
@@ -341,7 +341,7 @@ impl<'a> Planner<'a> {
             }
             movable.push(key);
             self.probes += 1;
-            let rank = |other: &PodData| movable.contains(&other.key).then_some(0);
+            let rank = |other: &PodInfo| movable.contains(&other.key).then_some(0);
             let cycle = CycleState::new(self.view, pod);
             if let Some(victims) = victims::on_node(&cycle, self.node_ref(node)?, &Policy::ranking(&rank)) {
                 return Some(movable.iter().filter(|key| victims.contains(key)).cloned().collect());

@@ -11,7 +11,7 @@ use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::{Progress, Request};
+use super::{Progress, Request, Schedulers};
 use crate::api::{self, POLICIES, Subject, key, next_condition};
 use crate::mirror::Mirror;
 
@@ -19,14 +19,6 @@ use crate::mirror::Mirror;
 const SHOWN: usize = 50;
 /// Each run holds a reading of the cluster. Reservations keep concurrent ones apart.
 const RUNS_AT_ONCE: usize = 4;
-
-/// The names that the linked scheduler serves.
-#[derive(Clone)]
-pub(crate) struct Schedulers {
-    pub(crate) names: Vec<String>,
-    /// Those whose profile does not spread pods.
-    pub(crate) packing: Vec<String>,
-}
 
 /// Ends only by being dropped. A policy that is changed or deleted stops where it is.
 pub(crate) async fn run(client: Client, schedulers: Schedulers, scope: Scope) {
@@ -82,9 +74,7 @@ async fn once(client: &Client, policy: &Value, schedulers: &Schedulers) -> Value
         Progress::Moved { .. } => moved += 1,
         Progress::Cordoned(_) => {}
     };
-    let outcome = match Request::from_json(&policy["spec"], schedulers.names.clone())
-        .map(|own| own.with_packing(schedulers.packing.clone()))
-    {
+    let outcome = match Request::from_json(&policy["spec"], schedulers.clone()) {
         Ok(request) => super::run(client.kube().clone(), &request, !dry_run, client.env().clone(), &mut note).await,
         Err(error) => Err(error),
     };

@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use super::Plan;
 use super::cluster::{OWNERS, OwnerKey, owner_of};
 use crate::api::{ApiError, PODS};
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// Refusals that say nothing of the replacement: the evicted pod frees its quota, and the controller has other rights.
 const IRRELEVANT: [&str; 2] = ["exceeded quota", "cannot create resource"];
 
 /// The controllers of the plan's pods whose next pod would be refused, or placed by other rules; each with the reason.
 pub(super) async fn doubts(client: &Client, plan: &Plan) -> Result<BTreeMap<OwnerKey, String>, ApiError> {
-    let pods: BTreeMap<OwnerKey, &PodData> =
+    let pods: BTreeMap<OwnerKey, &PodInfo> =
         plan.waves.iter().flatten().filter_map(|own| Some((owner_of(&own.pod)?, &own.pod))).collect();
     let mut found = BTreeMap::new();
     for (key, pod) in pods {
@@ -46,7 +46,7 @@ fn next_pod(owner: &Value) -> Value {
 }
 
 /// In what a template cannot show, because defaults and admission add to it.
-fn differs(pod: &PodData, next: &Value) -> bool {
+fn differs(pod: &PodInfo, next: &Value) -> bool {
     let kept = items(next, "/spec/tolerations");
     next["spec"]["schedulerName"] != pod.scheduler_name
         || pod.list(&["tolerations"]).iter().any(|own| !kept.contains(own))

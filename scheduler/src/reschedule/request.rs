@@ -17,9 +17,15 @@ pub struct Request {
     /// Empty means all.
     pub(super) namespaces: Vec<String>,
     #[serde(skip)]
-    pub(super) scheduler_names: Vec<String>,
-    #[serde(skip)]
-    pub(super) packing: Vec<String>,
+    pub(super) schedulers: Schedulers,
+}
+
+/// The scheduler names that the built-in scheduler serves.
+#[derive(Clone, Debug, Default)]
+pub struct Schedulers {
+    pub names: Vec<String>,
+    /// Those of them whose profile does not spread pods. Their pods are neither spread by default nor balanced.
+    pub packing: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -87,14 +93,8 @@ impl Limits {
 }
 
 impl Request {
-    /// The pods of these schedulers are neither spread by default nor balanced.
-    #[must_use]
-    pub fn with_packing(self, packing: Vec<String>) -> Self {
-        Self { packing, ..self }
-    }
-
-    /// Only pods of `scheduler_names` are moved: those that the built-in scheduler serves.
-    pub fn from_json(spec: &Value, scheduler_names: Vec<String>) -> Result<Self, Error> {
+    /// Only pods of `schedulers` are moved.
+    pub fn from_json(spec: &Value, schedulers: Schedulers) -> Result<Self, Error> {
         let invalid = |why: String| Err(Error::Invalid(why));
         let request = Self::deserialize(spec).map_err(|error| Error::Invalid(error.to_string()))?;
         let goals = &request.goals;
@@ -119,6 +119,6 @@ impl Request {
                 ));
             }
         }
-        Ok(Self { scheduler_names, ..request })
+        Ok(Self { schedulers, ..request })
     }
 }

@@ -5,9 +5,9 @@ use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::{Plan, Request, goals};
+use super::{Plan, Request, Schedulers, goals};
 use crate::node::NodeInfo;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::OwnerKind;
 
 #[derive(Default)]
@@ -62,7 +62,7 @@ impl World {
             for kind in ["ReplicaSet", "Job"] {
                 cluster.put(kind, &json!({"metadata": {"namespace": "a", "name": app}, "spec": {"template": {}}}));
             }
-            cluster.view.put_pod(PodData::from_json(pod).unwrap());
+            cluster.view.put_pod(PodInfo::from_json(pod).unwrap());
             cluster.put("Pod", pod);
         }
         cluster
@@ -89,8 +89,12 @@ impl World {
     }
 }
 
+fn schedulers() -> Schedulers {
+    Schedulers { names: vec!["own".to_owned()], packing: Vec::new() }
+}
+
 fn request(goals: Value, limits: Value) -> Request {
-    Request::from_json(&json!({"goals": goals, "limits": limits}), vec!["own".to_owned()]).unwrap()
+    Request::from_json(&json!({"goals": goals, "limits": limits}), schedulers()).unwrap()
 }
 
 fn lines(plan: &Plan) -> Vec<String> {
@@ -142,7 +146,8 @@ fn the_pods_of_a_packing_scheduler_stay_together() {
         world.pod(&format!("web-{at}"), "n0", 1);
     }
     let spread = request(json!({"fit": true, "balance": {"tolerancePercent": 10}}), json!({}));
-    let packed = spread.clone().with_packing(vec!["own".to_owned()]);
+    let mut packed = spread.clone();
+    packed.schedulers.packing.clone_from(&spread.schedulers.names);
     assert_eq!([spread, packed].map(|own| goals::plan(&mut world.cluster(), &own).moves()), [2, 0]);
 }
 
@@ -261,7 +266,7 @@ fn a_resized_pod_is_moved_to_where_its_templates_requests_fit() {
             .put("ReplicaSet", &json!({"metadata": {"namespace": "a", "name": "web"}, "spec": {"template": template}}));
         cluster.put("Pod", &world.pods[0]);
         cluster.allow_for_resizes();
-        let request = Request::from_json(&json!({"goals": {"emptyNodes": ["n0"]}}), vec!["own".to_owned()]).unwrap();
+        let request = Request::from_json(&json!({"goals": {"emptyNodes": ["n0"]}}), schedulers()).unwrap();
         let plan = goals::plan(&mut cluster, &request);
         assert_eq!(plan.waves.first().map(|wave| wave[0].to.as_str()), target, "{plan}");
     }

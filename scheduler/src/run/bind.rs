@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::{DEVICE_CLAIMS, PODS};
 use crate::devices::ClaimWrites;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// How often the pod is read while its fate is unknown.
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ pub(super) enum Outcome {
     Refused(String),
 }
 
-pub(super) fn binding(pod: &PodData, node: &str) -> Value {
+pub(super) fn binding(pod: &PodInfo, node: &str) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Binding",
@@ -61,7 +61,7 @@ pub(super) async fn together(
 
 /// Sends the bindings of `placements` as a dry run, which meets admission but not the guards. The error is for the pods'
 /// conditions.
-pub(super) async fn dry_run(client: &Client, placements: &[PodData]) -> Result<(), String> {
+pub(super) async fn dry_run(client: &Client, placements: &[PodInfo]) -> Result<(), String> {
     let mut bindings: Vec<Value> = placements.iter().map(|pod| binding(pod, &pod.node_name)).collect();
     let (path, body) = match placements {
         [] => return Ok(()),
@@ -88,7 +88,7 @@ async fn create_claim(client: &Client, namespace: &str, claim: &Value) -> Result
 
 /// Binds; where no answer says what became of it, the pod itself is read until it does. A throttled binding keeps its
 /// slot until Retry-After has passed, which also holds back the others.
-pub(super) async fn bind(client: &Client, pod: &PodData, node: &str, claims: ClaimWrites) -> Outcome {
+pub(super) async fn bind(client: &Client, pod: &PodInfo, node: &str, claims: ClaimWrites) -> Outcome {
     let path = PODS.path(&pod.key.0, &pod.key.1);
     let sent = if claims.claims.is_empty() {
         client.create(&format!("{path}/binding"), &binding(pod, node)).await

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::{Done, Scheduler, bind};
 use crate::api::{DEVICE_CLAIMS, PODS};
 use crate::devices::{ClaimKey, Gain, Kind, Readiness};
-use crate::filter::{Filter, RuleSet};
-use crate::pod::{PodData, PodKey};
+use crate::filter::{Filter, FilterSet};
+use crate::pod::{PodInfo, PodKey};
 
 /// For the claim controller to deallocate the claim of a pod that has left.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
@@ -80,19 +80,19 @@ impl Scheduler {
             self.queue.put(pod.key.clone(), pod.priority);
         }
         if is_usable && is_shared {
-            self.wake(RuleSet::new(&[Filter::DeviceClaims]));
+            self.wake(FilterSet::new(&[Filter::DeviceClaims]));
         }
         if devices {
-            self.wake(RuleSet::new(&[Filter::Resources]));
+            self.wake(FilterSet::new(&[Filter::Resources]));
         }
     }
 
     /// Parks a pod whose status names a generated claim that the watch has yet to show.
-    pub(super) fn waits_for_claims(&mut self, pod: &PodData) -> bool {
+    pub(super) fn waits_for_claims(&mut self, pod: &PodInfo) -> bool {
         let mut generated = pod.device_claims().filter(|own| own.is_generated).filter_map(|own| own.key(pod));
         let waits = generated.any(|key| self.view.devices.claim(&key).is_none());
         if waits {
-            self.queue.put_unschedulable(pod.key.clone(), pod.priority, 0, RuleSet::default(), self.env.clock.now());
+            self.queue.put_unschedulable(pod.key.clone(), pod.priority, 0, FilterSet::default(), self.env.clock.now());
         }
         waits
     }
@@ -133,7 +133,7 @@ impl Scheduler {
     }
 
     /// Notes that a pod has found no node, or has lost the one that it was assumed on.
-    pub(super) fn suspect_claims_of(&mut self, pod: &PodData, fits_nowhere: bool) {
+    pub(super) fn suspect_claims_of(&mut self, pod: &PodInfo, fits_nowhere: bool) {
         let named = pod.device_claims().filter_map(|own| own.key(pod));
         let keys: Vec<ClaimKey> = named.chain(self.view.devices.claims_of(&pod.key).iter().cloned()).collect();
         self.devices.suspects.extend(keys.into_iter().filter(|key| {

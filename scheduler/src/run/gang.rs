@@ -16,15 +16,15 @@ use futures::future::BoxFuture;
 
 use super::bind::Outcome;
 use super::{Bound, Done, Scheduler};
-use crate::filter::RuleSet;
+use crate::filter::FilterSet;
 use crate::gang::{Member, Need};
 use crate::planner::{self, Claim, Shortfall, Topology};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::preemption;
 use crate::profile::{self, Profile};
-use crate::schedule::{Decision, schedule_pod};
+use crate::schedule::{Decision, schedule};
 use crate::victims::Policy;
-use crate::view::ClusterView;
+use crate::view::View;
 pub(super) use api::watch;
 pub(super) use groups::Update;
 use groups::{Condition, Groups, Phase};
@@ -43,7 +43,7 @@ pub(super) struct Gangs {
 }
 
 struct Attempt {
-    placements: Vec<PodData>,
+    placements: Vec<PodInfo>,
     count: u32,
     /// False while the claims of members are being bound.
     is_sent: bool,
@@ -95,11 +95,11 @@ impl Gangs {
 pub(super) fn by_profile<'a>(
     profiles: &'a [Profile],
     sequence: &'a mut u64,
-) -> impl FnMut(&ClusterView, &PodData) -> Decision + 'a {
+) -> impl FnMut(&View, &PodInfo) -> Decision + 'a {
     move |view, pod| {
         *sequence += 1;
         let profile = profiles.iter().find(|profile| profile.name == pod.scheduler_name);
-        schedule_pod(profile.unwrap_or(&profile::DEFAULT), view, pod, *sequence)
+        schedule(profile.unwrap_or(&profile::DEFAULT), view, pod, *sequence)
     }
 }
 
@@ -140,7 +140,7 @@ impl Scheduler {
     }
 
     /// The members that wait for a node.
-    fn waiting_members(&self, group: &PodKey) -> impl Iterator<Item = &PodData> {
+    fn waiting_members(&self, group: &PodKey) -> impl Iterator<Item = &PodInfo> {
         let unbound = self.gangs.groups.members(group).into_iter().flat_map(|members| &members.unbound);
         unbound.filter(|key| !self.assumed.contains_key(*key)).filter_map(|key| self.pending.get(key))
     }
@@ -153,16 +153,16 @@ impl Scheduler {
         }
     }
 
-    fn park(&mut self, pod: &PodData, attempts: u32, rules: RuleSet) {
+    fn park(&mut self, pod: &PodInfo, attempts: u32, rules: FilterSet) {
         self.queue.put_unschedulable(pod.key.clone(), pod.priority, attempts, rules, self.env.clock.now());
     }
 
     /// Continues for a pod that is scheduled by itself, confined to its group's domain. Otherwise its gang has been dealt with.
     pub(super) fn decide_gang(
         &mut self,
-        pod: PodData,
+        pod: PodInfo,
         attempts: u32,
-    ) -> ControlFlow<Option<BoxFuture<'static, Done>>, PodData> {
+    ) -> ControlFlow<Option<BoxFuture<'static, Done>>, PodInfo> {
         let Some(key) = self.gangs.groups.of(&pod.key).cloned() else { return ControlFlow::Continue(self.single(pod)) };
         match self.gangs.groups.get(&key).map(|group| group.priority) {
             _ if !self.gangs.groups.is_listed() || self.gangs.attempts.contains_key(&key) => {}
@@ -187,11 +187,11 @@ impl Scheduler {
                     }
                     None => return ControlFlow::Continue(self.single(pod)),
                 }
-                let is_ready = |other: &&PodData| other.priority == pod.priority && !self.tenancy.holds_back(other);
-                let ready: Vec<&PodData> = self.waiting_members(&key).filter(is_ready).collect();
+                let is_ready = |other: &&PodInfo| other.priority == pod.priority && !self.tenancy.holds_back(other);
+                let ready: Vec<&PodInfo> = self.waiting_members(&key).filter(is_ready).collect();
                 let role = need.lacking_role(&self.gangs.groups.roles(ready.iter().map(|pod| &pod.key)));
                 if ready.len() >= need.count && role.is_none() {
-                    let members: Vec<PodData> = ready.into_iter().cloned().collect();
+                    let members: Vec<PodInfo> = ready.into_iter().cloned().collect();
                     self.try_gang(&key, &self.claim(&members, need), attempts);
                     // The loop starts the rest of the work when this has ended.
                     return ControlFlow::Break(self.gangs.work.pop());
@@ -202,12 +202,12 @@ impl Scheduler {
         if !self.gangs.attempts.contains_key(&key) {
             self.stop_collecting_for(&pod.key);
         }
-        self.park(&pod, 0, RuleSet::default());
+        self.park(&pod, 0, FilterSet::default());
         self.start_reports();
         ControlFlow::Break(self.gangs.work.pop())
     }
 
-    fn report_missing(&mut self, key: &PodKey, pod: &PodData, role: Option<(&str, usize)>) {
+    fn report_missing(&mut self, key: &PodKey, pod: &PodInfo, role: Option<(&str, usize)>) {
         let min_count = self.gangs.groups.get(key).map_or(0, |group| group.rules.min_count);
         let pods = match role {
             Some((role, count)) => format!("{count} pods of the role {role:?} and"),
@@ -222,7 +222,7 @@ impl Scheduler {
     }
 
     /// The members that have a node and stay there.
-    fn placed_members(&self, key: &PodKey) -> impl Iterator<Item = &PodData> {
+    fn placed_members(&self, key: &PodKey) -> impl Iterator<Item = &PodInfo> {
         let members = self.gangs.groups.members(key).into_iter();
         members
             .flat_map(|own| own.bound.iter().chain(&own.unbound))
@@ -238,7 +238,7 @@ impl Scheduler {
     }
 
     /// `members` are one pod, or pods of one group.
-    pub(super) fn claim<'a>(&self, members: &'a [PodData], need: Need) -> Claim<'a> {
+    pub(super) fn claim<'a>(&self, members: &'a [PodInfo], need: Need) -> Claim<'a> {
         let topology = members.first().and_then(|pod| self.gangs.groups.of(&pod.key)).and_then(|group| {
             let is_fresh = || self.placed_members(group).next().is_none();
             self.topology(group).or_else(|| Topology::implied_by(&self.view, members).filter(|_| is_fresh()))
@@ -255,7 +255,7 @@ impl Scheduler {
             Err(shortfall) => shortfall,
         };
         // While earlier victims are terminating, the gang waits instead of preempting more.
-        let waits = |pod: &PodData| {
+        let waits = |pod: &PodInfo| {
             self.gangs.is_denied(&pod.key)
                 || self.tenancy.is_promised(&pod.key)
                 || preemption::is_waiting(&self.view, pod)
@@ -286,7 +286,7 @@ impl Scheduler {
         self.start_reports();
     }
 
-    fn fits_now(&mut self, placements: &[PodData]) -> bool {
+    fn fits_now(&mut self, placements: &[PodInfo]) -> bool {
         planner::confirm(&mut self.view, placements, &Policy::ranking(&|_| None)).is_some()
     }
 
@@ -317,11 +317,11 @@ impl Scheduler {
         format!("{why}{cause}{}", self.collection_note(Some(key)))
     }
 
-    fn assume_gang(&mut self, key: &PodKey, members: &[PodData], placements: Vec<PodData>, count: u32) {
+    fn assume_gang(&mut self, key: &PodKey, members: &[PodInfo], placements: Vec<PodInfo>, count: u32) {
         // Those beyond minCount are woken when the attempt ends.
         for pod in members {
             self.withdraw_nomination(&pod.key);
-            self.park(pod, count, RuleSet::default());
+            self.park(pod, count, FilterSet::default());
         }
         for pod in &placements {
             self.queue.forget(&pod.key);

@@ -10,14 +10,13 @@ use serde_json::Value;
 
 use super::why::{LIST_TIMEOUT, WhyError, snapshot};
 use crate::api::{self, PODS, condition};
-use crate::filter::{Filter, RuleSet};
-use crate::pod::PodData;
-use crate::schedule::{Decision, schedule_pod};
-use crate::view::ClusterView;
+use crate::filter::{Filter, FilterSet};
+use crate::pod::PodInfo;
+use crate::schedule::{Decision, schedule};
+use crate::view::View;
 use crate::{profile, sample};
 
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Loss {
     /// Budgets that it would break, and pods for which no node has the capacity.
     pub objections: Vec<String>,
@@ -27,7 +26,7 @@ pub struct Loss {
 
 /// A pod of a lost node, as its replacement would be.
 struct Displaced {
-    pod: PodData,
+    pod: PodInfo,
     is_ready: bool,
 }
 
@@ -49,12 +48,12 @@ impl Displaced {
     fn read(pod: &Value) -> Option<Self> {
         let mut unbound = pod.clone();
         unbound["spec"].as_object_mut()?.retain(|field, _| field != "nodeName" && field != "resourceClaims");
-        let own = PodData::from_json(&unbound).ok().filter(|own| !own.finished && !own.deleting)?;
+        let own = PodInfo::from_json(&unbound).ok().filter(|own| !own.finished && !own.deleting)?;
         Some(Self { pod: own, is_ready: condition(pod, "Ready")["status"] == "True" })
     }
 }
 
-fn assess(view: &mut ClusterView, nodes: &BTreeSet<String>, mut pods: Vec<Displaced>) -> Loss {
+fn assess(view: &mut View, nodes: &BTreeSet<String>, mut pods: Vec<Displaced>) -> Loss {
     let (mut loss, mut disrupted) = (Loss::default(), BTreeMap::new());
     for Displaced { pod, .. } in pods.iter().filter(|own| own.is_ready) {
         for (key, budget) in view.preemption.budgets_of(pod) {
@@ -79,11 +78,11 @@ fn assess(view: &mut ClusterView, nodes: &BTreeSet<String>, mut pods: Vec<Displa
             loss.notes.push(format!("{name} has no controller, and would not be replaced"));
             continue;
         }
-        match schedule_pod(&profile::DEFAULT, view, &pod, sequence) {
-            Decision::Bind { node } => view.put_pod(PodData { node_name: node, ..pod }),
+        match schedule(&profile::DEFAULT, view, &pod, sequence) {
+            Decision::Bind { node } => view.put_pod(PodInfo { node_name: node, ..pod }),
             Decision::Unschedulable(mut diagnosis) => {
                 diagnosis.preemption = None;
-                if diagnosis.rules.intersects(RuleSet::new(&[Filter::Resources])) {
+                if diagnosis.rules.intersects(FilterSet::new(&[Filter::Resources])) {
                     loss.objections.push(format!("{name} would find no capacity: {diagnosis}"));
                 } else {
                     loss.notes.push(format!("{name} would wait for its node: {diagnosis}"));

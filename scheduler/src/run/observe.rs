@@ -1,4 +1,4 @@
-//! The watches, turned into causes.
+//! The watches, turned into changes.
 
 use futures::StreamExt;
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
@@ -23,7 +23,7 @@ use super::preempt::Observed;
 use crate::api::key;
 use crate::devices::Kind as DeviceKind;
 use crate::node::NodeInfo;
-use crate::pod::{PodData, PodKey, Sharing, Unreadable, string_map};
+use crate::pod::{PodInfo, PodKey, Sharing, Unreadable, string_map};
 use crate::preemption_state::Budget;
 use crate::storage::{Kind, Update};
 use crate::view::{Claim, OwnerKind, Source};
@@ -35,7 +35,7 @@ const AS_VALUE: Decoder<Value> = |json| serde_json::from_slice(json);
 /// One event of a watch. Claims and classes concern both the view and its storage, which must change together.
 #[derive(Debug, Default)]
 pub(super) struct Input {
-    pub(super) cause: Option<Change>,
+    pub(super) change: Option<Change>,
     pub(super) storage: Option<Update>,
     pub(super) preemption: Option<Observed>,
     pub(super) devices: Option<DeviceUpdate>,
@@ -172,7 +172,7 @@ fn seen(source: Source, key: PodKey, object: &Value) -> Result<Change, Unreadabl
     let selector = || object.pointer("/spec/selector").cloned();
     Ok(match source {
         Source::Nodes => Change::Node(Box::new(NodeInfo::from_json(object)?)),
-        Source::Pods => Change::Pod(Box::new(PodData::from_json(object)?)),
+        Source::Pods => Change::Pod(Box::new(PodInfo::from_json(object)?)),
         Source::Namespaces => Change::Namespace(key.1, string_map(object.pointer("/metadata/labels"))),
         Source::Services => Change::Service(key, selector()),
         Source::Claims => Change::Claim(key, Claim::from_json(object)),
@@ -209,7 +209,7 @@ async fn watch(
                 None
             }
         };
-        if let Some(Input { cause: Some(Change::Pod(pod)), .. }) = &mut told {
+        if let Some(Input { change: Some(Change::Pod(pod)), .. }) = &mut told {
             sharing.share(pod);
         }
         if let Some(input) = told
@@ -238,14 +238,14 @@ fn translate(
         Event::InitDone => {
             let storage = kind.map(|kind| Update::Listed(kind, listed.iter().cloned().collect()));
             Some(Input {
-                cause: source.map(|source| Change::Listed(source, std::mem::take(listed))),
+                change: source.map(|source| Change::Listed(source, std::mem::take(listed))),
                 storage,
                 ..Input::default()
             })
         }
         Event::Apply(object) => applied(source, kind, object),
         Event::Delete(object) => Some(Input {
-            cause: source.map(|source| Change::Gone(source, key(&object))),
+            change: source.map(|source| Change::Gone(source, key(&object))),
             storage: kind.map(|kind| Update::Gone(kind, key(&object))),
             ..Input::default()
         }),
@@ -255,13 +255,13 @@ fn translate(
 /// What cannot be read leaves the view as it was: what it stood for is not taken for free.
 fn applied(source: Option<Source>, kind: Option<Kind>, object: Value) -> Option<Input> {
     let key = key(&object);
-    let cause = source.map(|source| seen(source, key.clone(), &object)).transpose();
-    let cause =
-        cause.inspect_err(|error| tracing::error!(?source, ?key, %error, "an object is left out of the view")).ok()?;
+    let change = source.map(|source| seen(source, key.clone(), &object)).transpose();
+    let change =
+        change.inspect_err(|error| tracing::error!(?source, ?key, %error, "an object is left out of the view")).ok()?;
     let preemption = match source {
         Some(Source::Pods) => Some(Observed::pod(key.clone(), &object)),
         Some(Source::Nodes) => Some(Observed::images(&object)),
         _ => None,
     };
-    Some(Input { cause, preemption, storage: kind.map(|kind| Update::Put(kind, key, object)), devices: None })
+    Some(Input { change, preemption, storage: kind.map(|kind| Update::Put(kind, key, object)), devices: None })
 }

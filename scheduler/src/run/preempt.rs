@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use super::report::Reporter;
 use super::{Done, Scheduler, bind};
 use crate::api::{self, PODS};
-use crate::filter::RuleSet;
+use crate::filter::FilterSet;
 use crate::gang::{Lifetime, Member};
 use crate::planner::{self, Choose, Claim, Plan};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::preemption;
 use crate::preemption_state::Budget;
 use crate::schedule::{Decision, Diagnosis};
@@ -76,13 +76,13 @@ impl Observed {
 pub(super) struct Preemption {
     plan: Plan,
     /// Pods that have lost their nominations.
-    dropped: Vec<PodData>,
+    dropped: Vec<PodInfo>,
     attempts: u32,
 }
 
 /// A preemption whose victims could not all be deleted.
 pub(super) struct Failed {
-    pod: PodData,
+    pod: PodInfo,
     attempts: u32,
     victims: Vec<PodKey>,
 }
@@ -119,7 +119,7 @@ impl Scheduler {
 
     pub(super) fn withdraw_nomination(&mut self, key: &PodKey) {
         if self.view.preemption.withdraw(key) {
-            self.wake(RuleSet::FREED);
+            self.wake(FilterSet::FREED);
         }
         self.stop_collecting_for(key);
     }
@@ -127,7 +127,7 @@ impl Scheduler {
     /// For a pod that fits nowhere.
     pub(super) fn preempt(
         &mut self,
-        pod: &PodData,
+        pod: &PodInfo,
         attempts: u32,
         diagnosis: &Diagnosis,
     ) -> Option<BoxFuture<'static, Done>> {
@@ -150,7 +150,7 @@ impl Scheduler {
         let Self { view, sequence, gangs, profiles, tenancy, .. } = self;
         let pod = claim.members.iter().find(|pod| !pod.never_preempts).filter(|pod| tenancy.may_displace(pod))?;
         let earlier = Arc::clone(&view.preemption.victims);
-        let rank = |other: &PodData| {
+        let rank = |other: &PodInfo| {
             preemption::rank(pod, other, other.deleting || earlier.contains(&other.key))
                 .filter(|_| !tenancy.shields(other, pod))
         };
@@ -167,15 +167,15 @@ impl Scheduler {
     /// place lose their nominations.
     pub(super) fn carry_out(
         &mut self,
-        members: &[PodData],
+        members: &[PodInfo],
         plan: Plan,
         attempts: u32,
     ) -> Option<BoxFuture<'static, Done>> {
-        let is_dropped = |pod: &&PodData| {
+        let is_dropped = |pod: &&PodInfo| {
             self.view.preemption.nomination(&pod.key).is_some()
                 && !plan.placements.iter().any(|placed| placed.key == pod.key)
         };
-        let dropped: Vec<PodData> = members.iter().filter(is_dropped).cloned().collect();
+        let dropped: Vec<PodInfo> = members.iter().filter(is_dropped).cloned().collect();
         for pod in &dropped {
             self.withdraw_nomination(&pod.key);
         }
@@ -186,7 +186,7 @@ impl Scheduler {
             if self.view.preemption.nomination(&placed.key) != Some(&placed.node_name) {
                 self.withdraw_nomination(&placed.key);
             }
-            self.view.preemption.nominate(&PodData { node_name: String::new(), ..placed.clone() }, &placed.node_name);
+            self.view.preemption.nominate(&PodInfo { node_name: String::new(), ..placed.clone() }, &placed.node_name);
         }
         let preemption = Preemption { plan, dropped, attempts };
         if preemption.plan.victims.is_empty() {
@@ -205,11 +205,11 @@ impl Scheduler {
         outcome: Result<(), String>,
     ) -> Option<BoxFuture<'static, Done>> {
         let Preemption { plan: Plan { placements, victims }, attempts, .. } = &preemption;
-        let is_nominated = |pod: &PodData| self.view.preemption.nomination(&pod.key) == Some(&pod.node_name);
+        let is_nominated = |pod: &PodInfo| self.view.preemption.nomination(&pod.key) == Some(&pod.node_name);
         if outcome.is_ok() && placements.iter().all(is_nominated) {
             return self.evict_for(preemption);
         }
-        let waiting: Vec<&PodData> = placements.iter().filter(|pod| is_nominated(pod)).collect();
+        let waiting: Vec<&PodInfo> = placements.iter().filter(|pod| is_nominated(pod)).collect();
         for pod in waiting {
             self.withdraw_nomination(&pod.key);
             if let (Err(why), Some(pending)) = (&outcome, self.pending.get(&pod.key)) {
@@ -238,7 +238,7 @@ impl Scheduler {
         }
         let keys = victims.iter().map(|victim| victim.key.clone()).collect();
         let failed = placements.first().map(|pod| Failed { pod: pod.clone(), attempts, victims: keys });
-        if let Some(PodData { key: (namespace, pod), node_name: node, .. }) = placements.first() {
+        if let Some(PodInfo { key: (namespace, pod), node_name: node, .. }) = placements.first() {
             tracing::info!(pod, namespace, node, victims = victims.len(), "preempting");
         }
         let (client, reporter, now) = (self.client.clone(), self.reporter.clone(), self.env.clock.wall());
@@ -289,8 +289,8 @@ impl Scheduler {
 async fn evict(
     client: &Client,
     reporter: &Reporter,
-    victim: &PodData,
-    preemptor: &PodData,
+    victim: &PodInfo,
+    preemptor: &PodInfo,
     now: Timestamp,
 ) -> Result<(), Error> {
     let condition = json!({
@@ -304,11 +304,11 @@ async fn evict(
     unless_moot(deleted.map(|_| reporter.preempted(victim, preemptor)))
 }
 
-async fn nominate(client: &Client, pod: &PodData, node: Option<&str>) -> Result<(), Error> {
+async fn nominate(client: &Client, pod: &PodInfo, node: Option<&str>) -> Result<(), Error> {
     patch_status(client, pod, json!({"nominatedNodeName": node})).await
 }
 
-async fn patch_status(client: &Client, pod: &PodData, status: Value) -> Result<(), Error> {
+async fn patch_status(client: &Client, pod: &PodInfo, status: Value) -> Result<(), Error> {
     let patch = json!({"metadata": {"uid": pod.uid}, "status": status});
     unless_moot(api::patch_status(client, &PODS, &pod.key, &patch).await.map(drop))
 }

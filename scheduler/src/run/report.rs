@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::api::{PODS, Subject, patch_status};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 
 /// Notes that wait to be written; more are dropped, and what they said is said again at the next attempt.
-pub const WAITING: usize = 16_384;
+pub(crate) const WAITING: usize = 16_384;
 /// Notes that are written at once.
 const IN_FLIGHT: usize = 16;
 /// How long one write may take.
@@ -29,7 +29,7 @@ const REMEMBERED: usize = 4096;
 
 /// Tells people what became of a pod.
 #[derive(Clone, Debug)]
-pub struct Reporter {
+pub(crate) struct Reporter {
     queue: mpsc::Sender<Note>,
     told: Arc<Mutex<BTreeMap<PodKey, Told>>>,
     clock: Clock,
@@ -69,7 +69,7 @@ struct Writer {
 }
 
 impl Reporter {
-    pub fn start(client: &kube::Client, scheduler_name: &str, env: &Env, scope: &Scope) -> Self {
+    pub(crate) fn start(client: &kube::Client, scheduler_name: &str, env: &Env, scope: &Scope) -> Self {
         let (queue, mut inbox) = mpsc::channel(WAITING);
         let reporter = Self { queue, told: Arc::default(), clock: env.clock.clone() };
         let client = Client::new(client.clone(), env.clone()).with_timeout(WRITE_LIMIT);
@@ -87,23 +87,23 @@ impl Reporter {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn scheduled(&self, pod: &PodData, node: &str) {
+    pub(super) fn scheduled(&self, pod: &PodInfo, node: &str) {
         self.told().remove(&pod.key);
         let text = format!("Successfully assigned {}/{} to {node}", pod.namespace(), pod.key.1);
         self.tell(pod, Outcome::Scheduled, text);
     }
 
-    pub(super) fn preempted(&self, victim: &PodData, preemptor: &PodData) {
+    pub(super) fn preempted(&self, victim: &PodInfo, preemptor: &PodInfo) {
         let text = format!("Preempted by pod {} on node {}", preemptor.uid, victim.node_name);
         self.tell(victim, Outcome::Preempted, text);
     }
 
-    pub(super) fn awaits_devices(&self, pod: &PodData, node: &str) {
+    pub(super) fn awaits_devices(&self, pod: &PodInfo, node: &str) {
         self.tell(pod, Outcome::AwaitsDevices, format!("waiting for binding conditions for device on node {node}"));
     }
 
     /// The condition once per message, the event again and again, but not at each attempt.
-    pub(super) fn unschedulable(&self, pod: &PodData, message: &str) {
+    pub(super) fn unschedulable(&self, pod: &PodInfo, message: &str) {
         let now = self.clock.now();
         let last = self.told().get(&pod.key).filter(|last| last.message == message).map(|last| last.at);
         if last.is_some_and(|at| now < at + REPEAT_AFTER) {
@@ -128,7 +128,7 @@ impl Reporter {
         self.told().remove(key);
     }
 
-    fn tell(&self, pod: &PodData, outcome: Outcome, text: String) -> bool {
+    fn tell(&self, pod: &PodInfo, outcome: Outcome, text: String) -> bool {
         let (key, uid, resource_version) = (pod.key.clone(), pod.uid.clone(), pod.resource_version.clone());
         let scheduler_name = pod.scheduler_name.clone();
         let queued = self.queue.try_send(Note { key, uid, resource_version, scheduler_name, outcome, text });

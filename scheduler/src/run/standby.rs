@@ -1,12 +1,11 @@
 //! A scheduler that only observes, so that the member which becomes the leader binds without listing the cluster first.
 
-use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 use quorate_reflector::Progress;
 use tokio::sync::{mpsc, oneshot};
 
 use super::observe::{self, Input, Sink};
-use super::{CAUSES, Scheduler, Settings, serve_from};
+use super::{CHANGES, Scheduler, Settings};
 
 /// The view with the watches that feed it.
 pub(super) struct Observer {
@@ -17,7 +16,7 @@ pub(super) struct Observer {
 
 impl Observer {
     pub(super) fn start(settings: Settings, env: &Env, scope: &Scope) -> Self {
-        let ((inputs, inbox), progress) = (mpsc::channel(CAUSES), Progress::default());
+        let ((inputs, inbox), progress) = (mpsc::channel(CHANGES), Progress::default());
         observe::start(&settings.client, &Sink { inputs, progress: progress.clone(), env: env.clone() }, scope);
         let mut scheduler = Scheduler::new(settings, env.clone(), scope);
         scheduler.await_lists();
@@ -28,7 +27,7 @@ impl Observer {
     pub(super) fn acting_by(mut self, settings: Settings, scope: &Scope) -> Self {
         let Scheduler { client, reporter, tenancy, .. } = Scheduler::new(settings, self.scheduler.env.clone(), scope);
         (self.scheduler.client, self.scheduler.reporter, self.scheduler.tenancy) = (client, reporter, tenancy);
-        for _ in 0..CAUSES {
+        for _ in 0..CHANGES {
             let Ok(input) = self.inbox.try_recv() else { break };
             self.scheduler.receive(input);
         }
@@ -36,7 +35,7 @@ impl Observer {
     }
 }
 
-/// Keeps the scheduler's view current until [`Standby::serve`].
+/// Keeps the scheduler's view current until it is passed to [`super::run`].
 pub struct Standby {
     progress: Progress,
     takeover: oneshot::Sender<oneshot::Sender<Observer>>,
@@ -49,7 +48,7 @@ impl std::fmt::Debug for Standby {
 }
 
 impl Standby {
-    /// The client of `settings` only reads. The watches end with `scope`, which must outlast [`Standby::serve`].
+    /// The client of `settings` only reads. The watches end with `scope`, which must outlast [`super::run`].
     pub fn start(settings: Settings, env: &Env, scope: &Scope) -> Self {
         let mut observer = Box::new(Observer::start(settings, env, scope));
         let (takeover, mut asked) = oneshot::channel::<oneshot::Sender<Observer>>();
@@ -72,13 +71,10 @@ impl Standby {
         &self.progress
     }
 
-    /// As [`super::serve`]. Call it once [`Standby::progress`] has passed every write of earlier leaders. The profiles
-    /// and metrics stay those of [`Standby::start`].
-    pub fn serve(self, settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let (successor, observer) = oneshot::channel();
-            drop(self.takeover.send(successor));
-            serve_from(observer.await.ok(), settings, env, scope).await;
-        })
+    /// `None` if the standby's task has ended.
+    pub(super) async fn take_over(self) -> Option<Observer> {
+        let (successor, observer) = oneshot::channel();
+        drop(self.takeover.send(successor));
+        observer.await.ok()
     }
 }

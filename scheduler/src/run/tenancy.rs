@@ -13,10 +13,10 @@ use quorate_reflector::client::{items, text};
 use tokio::sync::{oneshot, watch};
 
 use super::{Done, Scheduler, bind};
-use crate::filter::{CycleState, RuleSet};
+use crate::filter::{CycleState, FilterSet};
 use crate::gang::Need;
 use crate::link::{Link, Reclaim, Reservations, Standing, State, Verdict};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::reclaim;
 
 /// The highest priority of a user's PriorityClass. A borrower's replacement may outrank the pod that it was evicted for.
@@ -31,7 +31,7 @@ pub(super) struct Tenancy {
     /// For each reservation, the pod that was assumed in its place.
     claims: BTreeMap<PodKey, PodKey>,
     /// The claimants of reclaims, each on its node.
-    promised: BTreeMap<PodKey, PodData>,
+    promised: BTreeMap<PodKey, PodInfo>,
     /// Sends a verdict after its dry run. The loop has yet to start it.
     answer: Option<BoxFuture<'static, Done>>,
 }
@@ -61,13 +61,13 @@ impl Tenancy {
         self.answer.take()
     }
 
-    pub(super) fn holds_back(&self, pod: &PodData) -> bool {
+    pub(super) fn holds_back(&self, pod: &PodInfo) -> bool {
         let admission = self.state.admission.as_ref();
         admission.is_some_and(|own| own.namespaces.contains_key(pod.namespace()) && !own.pods.contains(&pod.uid))
             || self.reclaiming_pool(pod).is_some()
     }
 
-    fn reclaiming_pool(&self, pod: &PodData) -> Option<&str> {
+    fn reclaiming_pool(&self, pod: &PodInfo) -> Option<&str> {
         self.state.admission.as_ref()?.reclaims_for_another(pod, self.promised.keys())
     }
 
@@ -76,12 +76,12 @@ impl Tenancy {
     }
 
     /// False for a pod that its pool passes on only for a diagnosis: its binding could be refused.
-    pub(super) fn may_displace(&self, pod: &PodData) -> bool {
+    pub(super) fn may_displace(&self, pod: &PodInfo) -> bool {
         let admission = self.state.admission.as_ref();
         admission.is_none_or(|own| !own.namespaces.contains_key(pod.namespace()) || own.standing.contains_key(&pod.uid))
     }
 
-    pub(super) fn shields(&self, victim: &PodData, pod: &PodData) -> bool {
+    pub(super) fn shields(&self, victim: &PodInfo, pod: &PodInfo) -> bool {
         self.state.admission.as_ref().is_some_and(|admission| admission.shields(victim, pod))
     }
 }
@@ -106,7 +106,7 @@ impl Scheduler {
         let question = self.tenancy.state.question.lock().take();
         if let Some((request, reply)) = question
             && self.is_listed()
-            && (self.gangs.is_listed() || !request.members.iter().any(PodData::is_in_group))
+            && (self.gangs.is_listed() || !request.members.iter().any(PodInfo::is_in_group))
         {
             let verdict = self.reserve(&request);
             self.answer(request.members, verdict, reply);
@@ -115,11 +115,11 @@ impl Scheduler {
 
     /// A verdict with victims stands only if admission would let the claimant be bound. That of another scheduler's pod cannot
     /// be tried, since admission may depend on the user.
-    fn answer(&mut self, members: Vec<PodData>, verdict: Verdict, reply: oneshot::Sender<Verdict>) {
-        let placements: Vec<PodData> = match &verdict {
+    fn answer(&mut self, members: Vec<PodInfo>, verdict: Verdict, reply: oneshot::Sender<Verdict>) {
+        let placements: Vec<PodInfo> = match &verdict {
             Verdict::Reserved { nodes, victims } if !victims.is_empty() => (members.into_iter())
                 .filter(|pod| self.is_ours(pod))
-                .filter_map(|pod| Some(PodData { node_name: nodes.get(&pod.key)?.clone(), ..pod }))
+                .filter_map(|pod| Some(PodInfo { node_name: nodes.get(&pod.key)?.clone(), ..pod }))
                 .collect(),
             _ => {
                 let _the_pool_may_be_gone = reply.send(verdict);
@@ -165,7 +165,7 @@ impl Scheduler {
         for pod in plan.placements {
             if self.view.preemption.nomination(&pod.key) != Some(&pod.node_name) {
                 self.withdraw_nomination(&pod.key);
-                self.wake(RuleSet::FREED);
+                self.wake(FilterSet::FREED);
             }
             self.tenancy.promised.insert(pod.key.clone(), pod.clone());
             self.keep_promise(&pod);
@@ -174,7 +174,7 @@ impl Scheduler {
     }
 
     /// Lets the pod's pool count the devices that it was assumed with.
-    pub(super) fn note_tried_devices(&self, pod: &PodData) {
+    pub(super) fn note_tried_devices(&self, pod: &PodInfo) {
         let admission = self.tenancy.state.admission.as_ref();
         if admission.is_none_or(|own| !own.namespaces.contains_key(pod.namespace())) {
             return;
@@ -191,19 +191,19 @@ impl Scheduler {
     }
 
     /// Nominates the pod if a reclaim has made room for it.
-    pub(super) fn keep_promise(&mut self, pod: &PodData) {
+    pub(super) fn keep_promise(&mut self, pod: &PodInfo) {
         if let Some(placed) = self.tenancy.promised.get(&pod.key).filter(|placed| placed.uid == pod.uid) {
             let priority = placed.priority.max(PROMISED_PRIORITY);
             self.view
                 .preemption
-                .nominate(&PodData { node_name: String::new(), priority, ..placed.clone() }, &placed.node_name);
+                .nominate(&PodInfo { node_name: String::new(), priority, ..placed.clone() }, &placed.node_name);
         }
     }
 
     fn end_promise(&mut self, key: &PodKey) {
         if self.tenancy.promised.remove(key).is_some() && self.view.placed(key).is_none() {
             self.withdraw_nomination(key);
-            self.wake(RuleSet::FREED);
+            self.wake(FilterSet::FREED);
         }
     }
 
@@ -220,7 +220,7 @@ impl Scheduler {
     fn sync_reservations(&mut self, old: &Reservations, new: &Reservations) {
         for (_, gone) in old.iter().filter(|(key, _)| !new.contains_key(*key)) {
             self.view.preemption.withdraw(&gone.placeholder.key);
-            self.wake(RuleSet::FREED);
+            self.wake(FilterSet::FREED);
         }
         let view = &mut self.view;
         self.tenancy.claims.retain(|reservation, pod| new.contains_key(reservation) && view.placed(pod).is_some());
@@ -230,7 +230,7 @@ impl Scheduler {
     }
 
     /// Parks the pod if its pool has not admitted it.
-    pub(super) fn waits_for_quota(&mut self, pod: &PodData) -> bool {
+    pub(super) fn waits_for_quota(&mut self, pod: &PodInfo) -> bool {
         // A pod that is being decided on must not be queued a second time.
         self.tenancy.parked.remove(&pod.key);
         if self.tenancy.link.as_ref().is_some_and(|link| link.has_changed().unwrap_or(false)) {
@@ -258,7 +258,7 @@ impl Scheduler {
     /// Breaks, with the binding if there is one, where a reservation settles what becomes of the pod.
     pub(super) fn decide_reserved(
         &mut self,
-        pod: &PodData,
+        pod: &PodInfo,
         attempts: u32,
     ) -> ControlFlow<Option<BoxFuture<'static, Done>>> {
         let Some(reservations) = self.tenancy.state.reservations.clone() else { return ControlFlow::Continue(()) };

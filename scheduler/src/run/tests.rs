@@ -13,7 +13,7 @@ use crate::devices::ClaimWrites;
 
 type Answer = Response<UnsyncBoxBody<bytes::Bytes, Infallible>>;
 
-fn pod(name: &str, uid: &str, node: &str, version: &str) -> PodData {
+fn pod(name: &str, uid: &str, node: &str, version: &str) -> PodInfo {
     let pod = json!({
         "metadata": {"name": name, "namespace": "a", "uid": uid, "resourceVersion": version, "labels": {"app": name}},
         "spec": {
@@ -21,7 +21,7 @@ fn pod(name: &str, uid: &str, node: &str, version: &str) -> PodData {
             "containers": [{"resources": {"requests": {"cpu": "3"}}}],
         },
     });
-    PodData::from_json(&pod).unwrap()
+    PodInfo::from_json(&pod).unwrap()
 }
 
 fn node(name: &str) -> NodeInfo {
@@ -68,7 +68,7 @@ fn stage(client: kube::Client) -> Stage {
 }
 
 impl Stage {
-    fn learn(&mut self, pod: PodData) {
+    fn learn(&mut self, pod: PodInfo) {
         self.scheduler.learn(Change::Pod(Box::new(pod)));
     }
 
@@ -164,7 +164,7 @@ async fn what_frees_a_waiting_pod_wakes_it() {
     assert_eq!(stage.decide(), 0);
     stage.pass(Duration::from_secs(20)).await;
     let relabelled =
-        PodData { labels: BTreeMap::from([("app".to_owned(), "wanted".to_owned())]).into(), ..pod("x", "x", "n", "3") };
+        PodInfo { labels: BTreeMap::from([("app".to_owned(), "wanted".to_owned())]).into(), ..pod("x", "x", "n", "3") };
     stage.learn(relabelled);
     assert_eq!(stage.decide(), 1);
     stage.close().await;
@@ -175,7 +175,7 @@ async fn a_device_claim_wakes_the_pod_that_lacked_it() {
     let mut stage = stage(client(|_| None));
     let spec =
         json!({"schedulerName": "default-scheduler", "resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]});
-    stage.learn(PodData::from_json(&json!({"metadata": {"namespace": "a", "name": "p"}, "spec": spec})).unwrap());
+    stage.learn(PodInfo::from_json(&json!({"metadata": {"namespace": "a", "name": "p"}, "spec": spec})).unwrap());
     assert_eq!(stage.decide(), 0);
     stage.pass(Duration::from_secs(20)).await;
 
@@ -267,7 +267,7 @@ async fn notes_that_hang_hold_nothing_up() {
     });
     let (env, scope) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1), Scope::root("test"));
     let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
-    scope.spawn("scheduler", serve(Settings::new(client, metrics), env.clone(), scope.child("scheduler")));
+    scope.spawn("scheduler", run(Settings::new(client, metrics), None, env.clone(), scope.child("scheduler")));
     // Both small pods stand behind the huge ones, whose conditions and events are never answered.
     let both = bindings.wait_for(|count| *count == 2);
     assert!(env.clock.timeout(Duration::from_millis(500), both).await.is_ok());

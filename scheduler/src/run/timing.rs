@@ -1,18 +1,18 @@
-//! Measures how long pods and attempts take, for [`Latencies`].
+//! Measures how long pods and attempts take.
 
 use std::collections::BTreeMap;
 
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
-use crate::metrics::Latencies;
-use crate::pod::{PodData, PodKey};
+use crate::metrics::Metrics;
+use crate::pod::{PodInfo, PodKey};
 
 /// From here on, upstream's label `attempts` counts no further.
 const ATTEMPTS_MAX: u32 = 15;
 
 pub(super) struct Timing {
-    latencies: Option<Latencies>,
+    metrics: Metrics,
     clock: Clock,
     decision_began: Instant,
     /// One for each pod that is pending or assumed.
@@ -26,8 +26,8 @@ struct Times {
 }
 
 impl Timing {
-    pub(super) fn new(latencies: Option<Latencies>, clock: Clock) -> Self {
-        Self { latencies, decision_began: clock.now(), clock, pods: BTreeMap::new() }
+    pub(super) fn new(metrics: Metrics, clock: Clock) -> Self {
+        Self { metrics, decision_began: clock.now(), clock, pods: BTreeMap::new() }
     }
 
     pub(super) fn queued(&mut self, key: &PodKey) {
@@ -51,33 +51,32 @@ impl Timing {
         }
     }
 
-    pub(super) fn unschedulable(&self, pod: &PodData) {
+    pub(super) fn unschedulable(&self, pod: &PodInfo) {
         self.attempted(pod, "unschedulable", self.decision_began);
     }
 
     pub(super) fn claims_bound(&self, key: &PodKey) {
-        if let (Some(latencies), Some(times)) = (&self.latencies, self.pods.get(key)) {
-            latencies.volumes.with_label_values(&["bind"]).observe(self.seconds_since(times.attempt));
+        if let Some(times) = self.pods.get(key) {
+            self.metrics.volume_duration.with_label_values(&["bind"]).observe(self.seconds_since(times.attempt));
         }
     }
 
-    pub(super) fn refused(&self, pod: &PodData) {
+    pub(super) fn refused(&self, pod: &PodInfo) {
         if let Some(times) = self.pods.get(&pod.key) {
             self.attempted(pod, "error", times.attempt);
         }
     }
 
-    pub(super) fn bound(&mut self, pod: &PodData, attempts: u32) {
-        let (Some(times), Some(latencies)) = (self.pods.remove(&pod.key), &self.latencies) else { return };
+    pub(super) fn bound(&mut self, pod: &PodInfo, attempts: u32) {
+        let Some(times) = self.pods.remove(&pod.key) else { return };
         self.attempted(pod, "scheduled", times.attempt);
         let label = if attempts < ATTEMPTS_MAX { attempts.to_string() } else { format!("{ATTEMPTS_MAX}+") };
-        latencies.pods.with_label_values(&[label]).observe(self.seconds_since(times.queued));
+        self.metrics.pod_duration.with_label_values(&[label]).observe(self.seconds_since(times.queued));
     }
 
-    fn attempted(&self, pod: &PodData, result: &str, began: Instant) {
-        if let Some(latencies) = &self.latencies {
-            latencies.attempts.with_label_values(&[result, &pod.scheduler_name]).observe(self.seconds_since(began));
-        }
+    fn attempted(&self, pod: &PodInfo, result: &str, began: Instant) {
+        let histogram = self.metrics.attempt_duration.with_label_values(&[result, &pod.scheduler_name]);
+        histogram.observe(self.seconds_since(began));
     }
 
     fn seconds_since(&self, began: Instant) -> f64 {

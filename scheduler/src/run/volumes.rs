@@ -14,8 +14,8 @@ use super::observe::Input;
 use super::{Bound, Done, Scheduler, devices};
 use crate::api::VOLUMES;
 use crate::filter::volumes::{Choice, Needs};
-use crate::filter::{Filter, RuleSet};
-use crate::pod::{PodData, PodKey};
+use crate::filter::{Filter, FilterSet};
+use crate::pod::{PodInfo, PodKey};
 use crate::storage::{SELECTED_NODE, Update};
 
 /// Upstream's `bindTimeoutSeconds`.
@@ -24,7 +24,7 @@ const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "Persiste
 
 /// An assumed pod whose claims are being bound, or whose devices are not ready.
 pub(super) struct Waiting {
-    pub(super) pod: PodData,
+    pub(super) pod: PodInfo,
     attempts: u32,
     pub(super) node: String,
     pub(super) devices: Option<devices::Wait>,
@@ -47,12 +47,12 @@ pub(super) struct Written {
 }
 
 impl Scheduler {
-    pub(super) fn receive(&mut self, Input { cause, storage, preemption, devices }: Input) {
+    pub(super) fn receive(&mut self, Input { change, storage, preemption, devices }: Input) {
         if let Some(update) = devices {
             self.observe_devices(update);
         }
-        if let Some(cause) = cause {
-            self.learn(cause);
+        if let Some(change) = change {
+            self.learn(change);
         }
         if let Some(observed) = preemption {
             self.observe_for_preemption(observed);
@@ -62,23 +62,23 @@ impl Scheduler {
             self.unlisted.remove(kind);
         }
         if self.view.storage.apply(update) {
-            self.wake(RuleSet::new(&[Filter::Volumes]));
+            self.wake(FilterSet::new(&[Filter::Volumes]));
         }
     }
 
     /// A pod that leaves its node frees its ReadWriteOncePod claims, its attachments, and its place in a shared
     /// device claim.
-    pub(super) fn wake_for_claims_of(&mut self, pod: &PodData) {
+    pub(super) fn wake_for_claims_of(&mut self, pod: &PodInfo) {
         if !pod.claims.is_empty() {
-            self.wake(RuleSet::new(&[Filter::Volumes]));
+            self.wake(FilterSet::new(&[Filter::Volumes]));
         }
         if pod.device_claims().any(|claim| !claim.is_generated) {
-            self.wake(RuleSet::new(&[Filter::DeviceClaims]));
+            self.wake(FilterSet::new(&[Filter::DeviceClaims]));
         }
     }
 
     /// Whether an assumed pod goes through [`Self::bind_claims`] before its binding.
-    pub(super) fn must_wait(&self, pod: &PodData) -> bool {
+    pub(super) fn must_wait(&self, pod: &PodInfo) -> bool {
         pod.claims.keys().any(|name| self.view.claim(pod.namespace(), name).is_some_and(|claim| !claim.bound))
             || self.device_wait(&pod.key).is_some()
     }
@@ -86,7 +86,7 @@ impl Scheduler {
     /// Assumes a volume for each unbound claim of an assumed pod; the result writes what is not yet written.
     pub(super) fn bind_claims(
         &mut self,
-        pod: PodData,
+        pod: PodInfo,
         attempts: u32,
         node: String,
     ) -> Option<BoxFuture<'static, Done>> {
@@ -137,7 +137,7 @@ impl Scheduler {
         for (write, outcome) in outcomes {
             if let Err(why) = &outcome {
                 tracing::info!(pod = %pod.1, namespace = %pod.0, claim = write.claim.1, %why, "a claim could not be bound");
-                self.wake(RuleSet::new(&[Filter::Volumes]));
+                self.wake(FilterSet::new(&[Filter::Volumes]));
             }
             match write.volume {
                 None => self.view.storage.settle_selection(&write.claim, outcome.ok()),

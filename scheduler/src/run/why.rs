@@ -12,19 +12,18 @@ use serde_json::Value;
 
 use super::{Observer, Settings};
 use crate::api::{self, NODES, POD_GROUPS, PODS, RESERVATIONS, VOLUMES, condition};
-use crate::explain::explain_pod;
+use crate::explain::explain;
 use crate::explain::recorded::{self, Wait};
 use crate::filter::CycleState;
 use crate::metrics::Metrics;
-use crate::pod::{PodData, PodKey, Unreadable};
+use crate::pod::{PodInfo, PodKey, Unreadable};
 use crate::quota;
 use crate::reservation::Reservation;
-use crate::view::ClusterView;
+use crate::view::View;
 
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum WhyError {
     #[error(transparent)]
     Api(Box<kube::Error>),
@@ -59,7 +58,7 @@ pub fn why(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Re
         if !may_read_cluster(&own).await {
             return Ok(recorded::alone(&pod, object["status"]["nominatedNodeName"].as_str(), wait));
         }
-        let text = explain_pod(&read_cluster(client, &pod, env).await?, &pod);
+        let text = explain(&read_cluster(client, &pod, env).await?, &pod);
         Ok(recorded::note(wait).map_or(text.clone(), |note| text.replacen('\n', &format!("\n{note}\n"), 1)))
     })
 }
@@ -76,7 +75,7 @@ pub fn feasible_nodes(
             return Err(WhyError::NotListed);
         }
         let view = read_cluster(client, &pod, env).await?;
-        let unbound = PodData { node_name: String::new(), ..pod };
+        let unbound = PodInfo { node_name: String::new(), ..pod };
         let cycle = CycleState::new(&view, &unbound);
         let is_open = cycle.pre_filter().is_none();
         let feasible = view.node_refs().filter(|state| is_open && cycle.filter(*state).is_none());
@@ -85,12 +84,12 @@ pub fn feasible_nodes(
 }
 
 /// The pod: parsed, and as the API returned it.
-async fn read_pod(client: &kube::Client, key: &PodKey) -> Result<(PodData, Value), WhyError> {
+async fn read_pod(client: &kube::Client, key: &PodKey) -> Result<(PodInfo, Value), WhyError> {
     let pods = ApiResource::erase::<k8s_openapi::api::core::v1::Pod>(&());
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.0, &pods);
     let pod = api.get(&key.1).await.map_err(|error| WhyError::Api(Box::new(error)))?;
     let object = serde_json::to_value(pod).map_err(Unreadable::from)?;
-    Ok((PodData::from_json(&object)?, object))
+    Ok((PodInfo::from_json(&object)?, object))
 }
 
 /// A watch that is forbidden is retried for ever, so the rights are tried first.
@@ -105,7 +104,7 @@ async fn may_read_cluster(client: &Client) -> bool {
 }
 
 /// The cluster without the pod.
-fn read_cluster(client: kube::Client, pod: &PodData, env: Env) -> BoxFuture<'_, Result<ClusterView, WhyError>> {
+fn read_cluster(client: kube::Client, pod: &PodInfo, env: Env) -> BoxFuture<'_, Result<View, WhyError>> {
     Box::pin(async move {
         let mut view = snapshot(client.clone(), &pod.scheduler_name, &env, LIST_TIMEOUT).await?;
         view.remove_pod(&pod.key);
@@ -121,12 +120,7 @@ fn read_cluster(client: kube::Client, pod: &PodData, env: Env) -> BoxFuture<'_, 
 }
 
 /// The view that the scheduler of this name would start with.
-pub(crate) async fn snapshot(
-    client: kube::Client,
-    name: &str,
-    env: &Env,
-    limit: Duration,
-) -> Result<ClusterView, WhyError> {
+pub(crate) async fn snapshot(client: kube::Client, name: &str, env: &Env, limit: Duration) -> Result<View, WhyError> {
     let metrics = Metrics::register(&prometheus::Registry::new())?;
     let scope = Scope::root("snapshot");
     let _ends_the_watches = scope.token().drop_guard();

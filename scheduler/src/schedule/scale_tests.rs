@@ -7,12 +7,12 @@ use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::explain::explain_pod;
+use crate::explain::explain;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
 use crate::preemption::select_victims;
 use crate::preemption_state::Budget;
 use crate::profile;
-use crate::score::PLUGINS;
+use crate::score::SCORES;
 
 fn node(name: &str, zone: &str) -> NodeInfo {
     let labels = json!({HOSTNAME_LABEL: name, ZONE_LABEL: zone});
@@ -21,15 +21,15 @@ fn node(name: &str, zone: &str) -> NodeInfo {
 }
 
 /// The part of the name before a dash is its label `app`.
-fn pod(name: &str, node: &str, cpu: u32, mut spec: Value) -> PodData {
+fn pod(name: &str, node: &str, cpu: u32, mut spec: Value) -> PodInfo {
     spec["containers"] = json!([{"resources": {"requests": {"cpu": cpu.to_string()}}}]);
     (spec["nodeName"], spec["schedulerName"]) = (json!(node), json!("default-scheduler"));
     let metadata = json!({"name": name, "namespace": "a", "labels": {"app": name.split('-').next()}});
-    PodData::from_json(&json!({"metadata": metadata, "spec": spec})).unwrap()
+    PodInfo::from_json(&json!({"metadata": metadata, "spec": spec})).unwrap()
 }
 
-fn cluster(nodes: usize, pods: Vec<PodData>) -> ClusterView {
-    let mut view = ClusterView::default();
+fn cluster(nodes: usize, pods: Vec<PodInfo>) -> View {
+    let mut view = View::default();
     for number in 0..nodes {
         view.put_node(node(&format!("n{number}"), &format!("z{}", number * 3 / nodes)));
     }
@@ -59,11 +59,11 @@ fn rule(kind: usize, key: &str, app: &str) -> Value {
     }
 }
 
-fn place_all(view: &mut ClusterView, count: u64, spec: &Value) -> Vec<String> {
+fn place_all(view: &mut View, count: u64, spec: &Value) -> Vec<String> {
     let place = |sequence| {
         let pod = pod(&format!("web-{sequence}"), "", 0, spec.clone());
         let Decision::Bind { node } = decide(view, &pod, sequence) else { panic!("pod {sequence} fits") };
-        view.put_pod(PodData { node_name: node.clone(), ..pod });
+        view.put_pod(PodInfo { node_name: node.clone(), ..pod });
         node
     };
     (0..count).map(place).collect()
@@ -89,16 +89,16 @@ fn a_sample_spans_the_zones() {
     let mut view = cluster(1000, Vec::new());
     let mut zones: BTreeMap<String, usize> = BTreeMap::new();
     for name in place_all(&mut view, 30, &rule(2, ZONE_LABEL, "web")) {
-        *zones.entry(view.node(&name).unwrap().node.zone().unwrap().to_owned()).or_default() += 1;
+        *zones.entry(view.node(&name).unwrap().node.labels[ZONE_LABEL].clone()).or_default() += 1;
     }
     assert_eq!(zones.into_values().collect::<Vec<_>>(), [10, 10, 10]);
 }
 
-fn ranked(name: &str, node: &str, cpu: u32, priority: i64) -> PodData {
+fn ranked(name: &str, node: &str, cpu: u32, priority: i64) -> PodInfo {
     pod(name, node, cpu, json!({"priority": priority}))
 }
 
-fn victims(view: &ClusterView, pod: &PodData) -> Option<String> {
+fn victims(view: &View, pod: &PodInfo) -> Option<String> {
     let plan = select_victims(view, pod, 0)?;
     Some(format!("{}: {}", plan.node, plan.victims.into_iter().map(|key| key.1).collect::<Vec<_>>().join(" ")))
 }
@@ -130,7 +130,7 @@ fn a_budget_is_kept_where_there_is_a_choice() {
 
 #[test]
 fn anti_affinity_is_cured_by_preemption_in_both_directions() {
-    let anti = |name: &str, node: &str, priority: i64| PodData {
+    let anti = |name: &str, node: &str, priority: i64| PodInfo {
         priority,
         ..pod(name, node, 0, rule(0, HOSTNAME_LABEL, "web"))
     };
@@ -144,7 +144,7 @@ fn anti_affinity_is_cured_by_preemption_in_both_directions() {
 fn a_nomination_holds_room_against_all_but_higher_priorities() {
     let (mut view, nominee) = (cluster(1, Vec::new()), ranked("p", "", 3, 5));
     view.preemption.nominate(&nominee, "n0");
-    let fits = |pod: &PodData| matches!(decide(&view, pod, 0), Decision::Bind { .. });
+    let fits = |pod: &PodInfo| matches!(decide(&view, pod, 0), Decision::Bind { .. });
     let pods = [nominee, ranked("q", "", 2, 5), ranked("q", "", 1, 0), ranked("q", "", 2, 6)];
     assert_eq!(pods.each_ref().map(fits), [true, false, true, true]);
 }
@@ -154,9 +154,9 @@ fn an_explanation_does_not_advise_tolerating_a_node_condition() {
     let advice = |key: &str| {
         let spec = json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
         let taints = NodeInfo::from_json(&json!({"metadata": {"name": "n0"}, "spec": spec})).unwrap().taints;
-        let mut view = ClusterView::default();
+        let mut view = View::default();
         view.put_node(NodeInfo { taints, ..node("n0", "z0") });
-        explain_pod(&view, &ranked("p", "", 1, 0)).lines().last().unwrap().to_owned()
+        explain(&view, &ranked("p", "", 1, 0)).lines().last().unwrap().to_owned()
     };
     assert_eq!(advice("gpu"), "  - tolerate gpu:NoSchedule, or remove that from node n0");
     assert_eq!(
@@ -171,8 +171,8 @@ fn an_explanation_names_the_closest_node() {
     view.put_node(NodeInfo { unschedulable: true, ..node("n2", "z2") });
     let expected = "pod a/p is pending.\n\n0 of 3 nodes fit.\n  2 Insufficient cpu: n0, n1\n  1 node(s) were unschedulable: n2\n\n\
         What would make it fit:\n  - free 1000m cpu on node n1, or request that much less\n  - kubectl uncordon n2\n";
-    assert_eq!(explain_pod(&view, &ranked("p", "", 3, 0)), expected);
-    assert!(explain_pod(&view, &ranked("p", "n1", 0, 0)).contains("Best scores:\n  1. n1: "));
+    assert_eq!(explain(&view, &ranked("p", "", 3, 0)), expected);
+    assert!(explain(&view, &ranked("p", "n1", 0, 0)).contains("Best scores:\n  1. n1: "));
 }
 
 #[test]
@@ -183,8 +183,8 @@ fn a_packing_profile_fills_one_node_after_another() {
         let mut view = cluster(6, Vec::new());
         for sequence in 0..8 {
             let pod = pod(&format!("web-{sequence}"), "", 1, json!({}));
-            let Decision::Bind { node } = schedule_pod(&profile, &view, &pod, sequence) else { panic!() };
-            view.put_pod(PodData { node_name: node, ..pod });
+            let Decision::Bind { node } = schedule(&profile, &view, &pod, sequence) else { panic!() };
+            view.put_pod(PodInfo { node_name: node, ..pod });
         }
         assert_eq!(view.nodes().filter(|state| !state.pods.is_empty()).count(), used);
     }
@@ -198,9 +198,9 @@ fn images_count_by_size_and_by_the_share_of_nodes_that_have_them() {
     }
     view.put_image_size("big:latest", 1000 << 20);
     view.put_image_size("r.example/small:1", 40 << 20);
-    let locality = PLUGINS.iter().find(|score| score.name == "ImageLocality").unwrap();
+    let locality = SCORES.iter().find(|score| score.name == "ImageLocality").unwrap();
     let rate = |image: &str| {
-        let pod = PodData { images: BTreeSet::from([image.to_owned()]).into(), ..pod("p", "", 1, json!({})) };
+        let pod = PodInfo { images: BTreeSet::from([image.to_owned()]).into(), ..pod("p", "", 1, json!({})) };
         (locality.score)(&view, &pod, &view.node_refs().collect::<Vec<_>>())
     };
     assert_eq!([rate("big"), rate("r.example/small:1")], [[48, 48, 0, 0], [0; 4]]);
@@ -221,11 +221,11 @@ proptest! {
     /// Each step is an action, a pod, a node, a rule, its topology key and the app that it selects.
     #[test]
     fn incremental_counts_equal_a_fresh_view(steps in prop::collection::vec((0..8, 0..12_usize, 0..5, 0..6_usize, 0..2_usize, 0..2_usize), 1..50)) {
-        let (mut view, mut nodes, mut pods) = (ClusterView::default(), BTreeMap::new(), BTreeMap::new());
+        let (mut view, mut nodes, mut pods) = (View::default(), BTreeMap::new(), BTreeMap::new());
         for (action, number, place, kind, key, app) in steps {
             let (apps, place) = (["web", "db"], format!("n{place}"));
             let spec = rule(kind, [HOSTNAME_LABEL, ZONE_LABEL][key], apps[app]);
-            let pod = PodData { deleting: number == 11, ..pod(&format!("{}-{number}", apps[number % 2]), &place, 0, spec) };
+            let pod = PodInfo { deleting: number == 11, ..pod(&format!("{}-{number}", apps[number % 2]), &place, 0, spec) };
             match action {
                 0 | 1 => {
                     nodes.insert(place.clone(), node(&place, apps[key]));
@@ -241,19 +241,19 @@ proptest! {
                     view.put_pod(pod);
                 }
             }
-            let mut fresh = ClusterView::default();
+            let mut fresh = View::default();
             nodes.values().cloned().for_each(|node| fresh.put_node(node));
             pods.values().cloned().for_each(|pod| fresh.put_pod(pod));
             for probe in (0..6).flat_map(|kind| [HOSTNAME_LABEL, ZONE_LABEL].map(|key| rule(kind, key, "web"))) {
                 let probe = self::pod("web-probe", "", 0, probe);
-                let outcome = |view: &ClusterView| {
+                let outcome = |view: &View| {
                     let (cycle, all) = (CycleState::new(view, &probe), view.node_refs().collect::<Vec<_>>());
                     (all.iter().map(|state| cycle.filter(*state)).collect::<Vec<_>>(), profile::DEFAULT.score(view, &probe, &all))
                 };
                 prop_assert_eq!(outcome(&view), outcome(&fresh));
                 let cycle = CycleState::new(&view, &probe);
                 for node in view.node_refs() {
-                    let copy = NodeRef { state: &node.state.clone(), row: &view.names.row(node.state), slot: None };
+                    let copy = NodeRef { state: &node.state.clone(), row: &view.names.row(node.state), slot: node.slot };
                     prop_assert_eq!(cycle.filter(copy), cycle.filter(node), "a copy of a node");
                 }
             }

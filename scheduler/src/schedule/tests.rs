@@ -22,7 +22,7 @@ fn node(name: &str, cpu: &str, extra: &Value) -> NodeInfo {
     NodeInfo::from_json(&node).unwrap()
 }
 
-fn pod(name: &str, cpu: &str, spec: &Value) -> PodData {
+fn pod(name: &str, cpu: &str, spec: &Value) -> PodInfo {
     let mut pod = json!({
         "metadata": {"name": name, "namespace": "default", "labels": {"app": "a"}},
         "spec": {"containers": [{"resources": {"requests": {"cpu": cpu}}}]},
@@ -30,22 +30,22 @@ fn pod(name: &str, cpu: &str, spec: &Value) -> PodData {
     for (field, value) in spec.as_object().into_iter().flatten() {
         pod["spec"][field] = value.clone();
     }
-    PodData::from_json(&pod).unwrap()
+    PodInfo::from_json(&pod).unwrap()
 }
 
-fn view(nodes: Vec<NodeInfo>) -> ClusterView {
-    let mut view = ClusterView::default();
+fn view(nodes: Vec<NodeInfo>) -> View {
+    let mut view = View::default();
     for node in nodes {
         view.put_node(node);
     }
     view
 }
 
-fn place(view: &mut ClusterView, pod: PodData, node: &str) {
-    view.put_pod(PodData { node_name: node.to_owned(), ..pod });
+fn place(view: &mut View, pod: PodInfo, node: &str) {
+    view.put_pod(PodInfo { node_name: node.to_owned(), ..pod });
 }
 
-fn choice(view: &ClusterView, pod: &PodData) -> String {
+fn choice(view: &View, pod: &PodInfo) -> String {
     match decide(view, pod, 0) {
         Decision::Bind { node } => node,
         Decision::Unschedulable(diagnosis) => diagnosis.to_string(),
@@ -119,7 +119,7 @@ fn a_controllers_pods_spread_over_zones() {
         let owner = Owner { api_version: "apps/v1".into(), kind: "StatefulSet".into(), name: "set".into() };
         let labels = [("app", "a"), ("statefulset.kubernetes.io/pod-name", name)];
         let labels = BTreeMap::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned()))).into();
-        PodData { controller: Some(owner), labels, ..pod(name, "100m", &json!({})) }
+        PodInfo { controller: Some(owner), labels, ..pod(name, "100m", &json!({})) }
     };
     let mut zones = Vec::new();
     for name in ["p1", "p2", "p3", "p4"] {
@@ -145,7 +145,7 @@ fn empty_and_preferred_nodes_win() {
 fn services_spread_pods_without_an_owner() {
     let mut nodes = view(vec![node("a", "8", &json!({"zone": "a"})), node("b", "8", &json!({"zone": "b"}))]);
     place(&mut nodes, pod("first", "100m", &json!({})), "a");
-    place(&mut nodes, PodData { labels: BTreeMap::new().into(), ..pod("other", "2", &json!({})) }, "b");
+    place(&mut nodes, PodInfo { labels: BTreeMap::new().into(), ..pod("other", "2", &json!({})) }, "b");
     assert_eq!(choice(&nodes, &pod("second", "100m", &json!({}))), "a", "the emptier node");
     let selector = json!({"app": "a"});
     nodes.put_service(("default".to_owned(), "web".to_owned()), Some(&selector));
@@ -162,7 +162,7 @@ fn near(kind: &str, term: &Value) -> Value {
 #[test]
 fn terms_reach_the_namespaces_they_select() {
     let mut nodes = view(vec![node("n", "4", &json!({}))]);
-    let elsewhere = PodData { key: ("shop".to_owned(), "x".to_owned()), ..pod("x", "1", &json!({})) };
+    let elsewhere = PodInfo { key: ("shop".to_owned(), "x".to_owned()), ..pod("x", "1", &json!({})) };
     place(&mut nodes, elsewhere, "n");
     let labels = |team: &str| BTreeMap::from([("team".to_owned(), team.to_owned())]);
     assert!(nodes.put_namespace("shop", labels("red")) && !nodes.put_namespace("shop", labels("red")));
@@ -176,7 +176,7 @@ fn terms_reach_the_namespaces_they_select() {
         (json!({"namespaces": ["other"], "namespaceSelector": {"matchLabels": {"team": "red"}}}), true),
     ] {
         // A pod that its own term does not select cannot be the first of its group.
-        let seeker = PodData { labels: BTreeMap::new().into(), ..pod("p", "1", &near("podAffinity", &term)) };
+        let seeker = PodInfo { labels: BTreeMap::new().into(), ..pod("p", "1", &near("podAffinity", &term)) };
         assert_eq!(choice(&nodes, &seeker) == "n", found, "{term}");
         let shunner = pod("p", "1", &near("podAntiAffinity", &term));
         assert_eq!(choice(&nodes, &shunner) == "n", !found, "{term}");
@@ -188,7 +188,7 @@ fn a_match_of_affinity_matches_every_term() {
     let mut nodes = view(vec![node("n", "4", &json!({}))]);
     for (name, label) in [("x", "a"), ("y", "b")] {
         let labels = BTreeMap::from([(label.to_owned(), String::new())]);
-        place(&mut nodes, PodData { labels: labels.into(), ..pod(name, "1", &json!({})) }, "n");
+        place(&mut nodes, PodInfo { labels: labels.into(), ..pod(name, "1", &json!({})) }, "n");
     }
     let term =
         |label: &str| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {label: ""}}});
@@ -219,14 +219,14 @@ fn inclusion_policies_say_which_nodes_count() {
     let honoring = json!({"nodeAffinityPolicy": "Ignore", "nodeTaintsPolicy": "Honor"});
     assert_eq!(choice(&nodes, &pod("p", "1", &spread(&honoring))), "a");
     // Only pods of the same version count.
-    let versioned = PodData {
+    let versioned = PodInfo {
         labels: BTreeMap::from([("app".into(), "a".into()), ("v".into(), "2".into())]).into(),
         ..pod("p", "1", &json!({}))
     };
     let keyed = json!({"nodeAffinityPolicy": "Ignore", "matchLabelKeys": ["v"]});
     let spec = spread(&keyed);
     let spread = crate::constraint::Spread::all(spec.as_object().unwrap(), &versioned.labels);
-    assert_eq!(choice(&nodes, &PodData { spread, spec: pod("p", "1", &spec).spec, ..versioned }), "a");
+    assert_eq!(choice(&nodes, &PodInfo { spread, spec: pod("p", "1", &spec).spec, ..versioned }), "a");
 }
 
 #[test]
@@ -262,15 +262,35 @@ fn preemption_is_told_in_upstreams_words() {
 }
 
 #[test]
+fn a_pod_occupies_its_node_until_it_has_finished() {
+    let mut view = view(vec![node("a", "4", &json!({})), node("b", "2", &json!({}))]);
+    let free = |view: &View| view.nodes().map(|state| (state.free("cpu"), state.free("pods"))).collect::<Vec<_>>();
+    place(&mut view, pod("p", "3", &json!({})), "a");
+
+    let moved = pod("p", "1", &json!({"nodeName": "b"}));
+    view.put_pod(moved.clone());
+    assert_eq!(free(&view), [(4000, 10), (1000, 9)]);
+
+    view.remove_node("b");
+    assert_eq!((view.nodes().len(), view.placed(&moved.key)), (1, Some(&moved)));
+    view.put_node(node("b", "2", &json!({})));
+    assert_eq!(free(&view), [(4000, 10), (1000, 9)]);
+
+    view.put_pod(PodInfo { finished: true, ..moved.clone() });
+    assert_eq!(free(&view), [(4000, 10), (2000, 10)]);
+    assert_eq!(view.remove_pod(&moved.key), None);
+}
+
+#[test]
 fn claims_must_be_bound() {
     let mut nodes = view(vec![node("n", "4", &json!({}))]);
     let volume = |kind: &str, source: &Value| json!({"volumes": [{"name": "data", kind: source}]});
     let by_name = volume("persistentVolumeClaim", &json!({"claimName": "c"}));
     let own = volume("ephemeral", &json!({"volumeClaimTemplate": {}}));
-    let put = |nodes: &mut ClusterView, claim: &Value| {
+    let put = |nodes: &mut View, claim: &Value| {
         nodes.put_claim(("default".to_owned(), "c".to_owned()), Claim::from_json(claim));
     };
-    let told = |nodes: &ClusterView, spec: &Value| choice(nodes, &pod("p", "1", spec));
+    let told = |nodes: &View, spec: &Value| choice(nodes, &pod("p", "1", spec));
     let tail = "preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling.";
     let refused = |text: &str| format!("0/1 nodes are available: {text}. {tail}");
     assert_eq!(told(&nodes, &by_name), refused("persistentvolumeclaim \"c\" not found"));

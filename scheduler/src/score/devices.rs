@@ -2,10 +2,10 @@
 
 use super::normalize;
 use crate::devices::{Budget, Demand};
-use crate::pod::PodData;
-use crate::view::{ClusterView, NodeRef};
+use crate::pod::PodInfo;
+use crate::view::{NodeRef, View};
 
-pub(super) fn score(view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let Some(demand) = Demand::of(&view.devices, pod).filter(Demand::has_alternatives) else {
         return vec![0; nodes.len()];
     };

@@ -2,16 +2,16 @@
 //! less, so that those nodes do not attract all of its pods.
 
 use super::MAX_SCORE;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::row::image_name;
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
 /// Less than this is pulled quickly anyway.
 const MIN_BYTES: i128 = 23 << 20;
 /// For each image; more does not raise the score.
 const MAX_BYTES: i128 = 1000 << 20;
 
-pub(super) fn score(view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let all = view.nodes().len().max(1) as i128;
     let known = pod.images.iter().filter_map(|image| view.names.images.entry(&image_name(image)));
     let weights: Vec<_> =

@@ -1,11 +1,11 @@
 //! Preferred pod affinity and anti-affinity, in both directions, and the required affinity of placed pods.
 
 use super::MAX_SCORE;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::tally::{Held, Query, Tally};
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
-pub(super) fn score(view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let preferred = pod.affinity.preferred.iter().map(|(weight, term)| (*weight, term));
     let terms = preferred.chain(pod.affinity.preferred_anti.iter().map(|(weight, term)| (-weight, term)));
     let own: Vec<(i64, Tally)> = terms.map(|(weight, term)| (weight, view.tally(Query::term(term)))).collect();

@@ -4,10 +4,10 @@ use quorate_api::placement::node_term_matches;
 use serde_json::Value;
 
 use super::normalize;
-use crate::pod::PodData;
-use crate::view::{ClusterView, NodeRef};
+use crate::pod::PodInfo;
+use crate::view::{NodeRef, View};
 
-pub(super) fn score(_view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let preferred = pod.list(&["affinity", "nodeAffinity", "preferredDuringSchedulingIgnoredDuringExecution"]);
     let weight = |state: &NodeRef<'_>| {
         let matching = preferred.iter().filter(|term| {

@@ -4,9 +4,9 @@
 use quorate_api::requests::{CPU, MEMORY};
 
 use super::MAX_SCORE;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::row::Amounts;
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 
@@ -24,12 +24,12 @@ impl Default for Fit {
     }
 }
 
-pub(super) fn least_allocated(_view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn least_allocated(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     allocated(&Fit::default(), pod, nodes)
 }
 
 /// The weighted mean over the resources that a node has. An extended resource counts only for a pod that requests it.
-pub(crate) fn allocated(fit: &Fit, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(crate) fn allocated(fit: &Fit, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let mut sums = vec![(0_i64, 0_i64); nodes.len()];
     for (name, weight) in &fit.resources {
         let (wanted, is_cpu, is_memory) = (pod.assumed_requests.get(name), name == CPU, name == MEMORY);
@@ -55,7 +55,7 @@ pub(crate) fn allocated(fit: &Fit, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<
 }
 
 /// From 50 to 100, and 75 where the pod leaves the balance as it is. Says nothing of a pod that requests neither.
-pub(super) fn balanced(_view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn balanced(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let wanted = Amounts::of(&pod.requests);
     if wanted.cpu == 0 && wanted.memory == 0 {
         return vec![0; nodes.len()];

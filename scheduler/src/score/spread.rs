@@ -4,15 +4,15 @@
 use super::MAX_SCORE;
 use crate::constraint::Spread;
 use crate::node::{HOSTNAME_LABEL, ZONE_LABEL};
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 use crate::view::row::Row;
 use crate::view::tally::{Query, Tally};
-use crate::view::{ClusterView, NodeRef};
+use crate::view::{NodeRef, View};
 
 /// Upstream's default constraints and their skews.
 const DEFAULTS: [(&str, i64); 2] = [(HOSTNAME_LABEL, 3), (ZONE_LABEL, 5)];
 
-pub(super) fn score(view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     // A node without a zone still takes part in spreading by default, but not in what a pod asks for itself.
     let defaulted = pod.spread.is_empty();
     let constraints =
@@ -57,7 +57,7 @@ fn spread_out(crowds: &[f64]) -> Vec<i64> {
     crowds.iter().map(|crowd| if max == 0 { MAX_SCORE } else { MAX_SCORE * (max + min - crowd) / max }).collect()
 }
 
-fn defaults(view: &ClusterView, pod: &PodData) -> Vec<Spread> {
+fn defaults(view: &View, pod: &PodInfo) -> Vec<Spread> {
     let selector = view.default_selector(pod);
     if selector.is_everything() {
         return Vec::new();

@@ -1,10 +1,10 @@
 //! Fewer untolerated PreferNoSchedule taints are better.
 
 use super::normalize;
-use crate::pod::PodData;
-use crate::view::{ClusterView, NodeRef};
+use crate::pod::PodInfo;
+use crate::view::{NodeRef, View};
 
-pub(super) fn score(_view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let tolerations = pod.list(&["tolerations"]);
     let soft = |state: &NodeRef<'_>| {
         if state.row.is_plain {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use quorate_api::requests::{CPU, MEMORY, PODS, Resources};
 
-use super::NodeEntry;
+use super::NodeState;
 use super::symbol::{Symbol, Symbols};
 use crate::node::NodeInfo;
 
@@ -46,7 +46,7 @@ impl Row {
     }
 
     /// After a pod has come or gone.
-    pub(super) fn recount(&mut self, state: &NodeEntry) {
+    pub(super) fn recount(&mut self, state: &NodeState) {
         self.requested = Amounts::of(&state.requested);
         self.assumed = Amounts::of(&state.assumed_requested);
         self.free_pods = state.free(PODS);
@@ -74,7 +74,7 @@ impl Names {
         }
     }
 
-    pub(crate) fn row(&self, state: &NodeEntry) -> Row {
+    pub(crate) fn row(&self, state: &NodeState) -> Row {
         let node = &state.node;
         let labels = node.labels.iter().map(|(key, value)| (self.labels.get(key), self.labels.get(value)));
         let mut row = Row {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// The least recently used one goes.
 const MAX_CACHED: usize = 64;
@@ -20,8 +20,8 @@ const CHOSEN: u8 = 2;
 pub(crate) struct Selection(Arc<[AtomicU8]>);
 
 impl Selection {
-    pub(crate) fn get_or(&self, slot: Option<usize>, matches: impl FnOnce() -> bool) -> bool {
-        let Some(answer) = slot.and_then(|slot| self.0.get(slot)) else { return matches() };
+    pub(crate) fn get_or(&self, slot: usize, matches: impl FnOnce() -> bool) -> bool {
+        let answer = &self.0[slot];
         if answer.load(Ordering::Relaxed) == UNASKED {
             answer.store(if matches() { CHOSEN } else { REFUSED }, Ordering::Relaxed);
         }
@@ -43,7 +43,7 @@ impl Clone for Selections {
 
 impl Selections {
     /// `None` for a pod that takes any node.
-    pub(super) fn of(&self, pod: &PodData, slots: usize) -> Option<Selection> {
+    pub(super) fn of(&self, pod: &PodInfo, slots: usize) -> Option<Selection> {
         let terms = [pod.value(&["nodeSelector"]), pod.value(&["affinity", "nodeAffinity", REQUIRED])];
         if terms == [None, None] {
             return None;

@@ -11,12 +11,12 @@ use quorate_api::placement::chooses_node;
 use quorate_api::selector::{Operator, Requirement};
 use serde_json::{Map, Value};
 
-use super::ClusterView;
+use super::View;
 use super::row::Row;
 use super::symbol::{Symbol, SymbolMap, Symbols};
 use crate::constraint::{Spread, Term};
 use crate::node::NodeInfo;
-use crate::pod::PodData;
+use crate::pod::PodInfo;
 
 /// Every pod event is matched against each cached query, so their number is bounded. The least recently used one goes.
 const MAX_CACHED: usize = 256;
@@ -35,7 +35,7 @@ pub(crate) enum Query {
 }
 
 impl Query {
-    pub(crate) fn spread(constraint: &Spread, pod: &PodData, keys: Vec<String>) -> Self {
+    pub(crate) fn spread(constraint: &Spread, pod: &PodInfo, keys: Vec<String>) -> Self {
         let namespace = pod.namespace().to_owned();
         Self::Spread { constraint: constraint.clone(), namespace, keys, spec: pod.spec.clone() }
     }
@@ -66,7 +66,7 @@ impl Query {
         node.labels.get(self.key())
     }
 
-    fn selects(&self, pod: &PodData, namespace_labels: &Labels) -> bool {
+    fn selects(&self, pod: &PodInfo, namespace_labels: &Labels) -> bool {
         match self {
             Self::Spread { constraint, namespace, .. } => is_selected(constraint, namespace, pod),
             Self::Terms { terms, .. } => terms.iter().all(|term| term.matches(pod, namespace_labels)),
@@ -87,7 +87,7 @@ impl Query {
     }
 
     /// `slots` are all nodes that may have a selected pod.
-    fn count(&self, view: &ClusterView, slots: Vec<usize>) -> Counts {
+    fn count(&self, view: &View, slots: Vec<usize>) -> Counts {
         let mut counts = Counts::default();
         let domain = |node| Some(view.names.labels.get(self.domain(node)?));
         if self.counts_nodes() {
@@ -105,7 +105,7 @@ impl Query {
 }
 
 /// As upstream, a terminating pod does not count, and a selector of everything counts no pod.
-fn is_selected(constraint: &Spread, namespace: &str, other: &PodData) -> bool {
+fn is_selected(constraint: &Spread, namespace: &str, other: &PodInfo) -> bool {
     other.namespace() == namespace
         && !other.deleting
         && !constraint.selector.is_everything()
@@ -196,7 +196,7 @@ impl Tally {
     }
 
     /// As if `pod` were added to (1) or removed from (-1) `node`.
-    pub(crate) fn change(&mut self, view: &ClusterView, pod: &PodData, node: &NodeInfo, delta: i64) {
+    pub(crate) fn change(&mut self, view: &View, pod: &PodInfo, node: &NodeInfo, delta: i64) {
         if self.query.selects(pod, view.namespace_labels(pod.namespace()))
             && let Some(domain) = self.query.domain(node)
         {
@@ -254,7 +254,7 @@ fn label_hash(key: &str, value: &str) -> u64 {
 }
 
 impl Index {
-    pub(crate) fn tally(&self, view: &ClusterView, query: Query) -> Tally {
+    pub(crate) fn tally(&self, view: &View, query: Query) -> Tally {
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         let found = cached.iter().position(|(known, _)| **known == query).and_then(|at| cached.remove(at));
         let (query, counts) = found.unwrap_or_else(|| {
@@ -305,7 +305,7 @@ impl Index {
     }
 
     /// Counts a pod on a known node in (1) or out (-1).
-    pub(crate) fn count(&mut self, pod: &PodData, place: Place<'_>, namespace_labels: &Labels, delta: i64) {
+    pub(crate) fn count(&mut self, pod: &PodInfo, place: Place<'_>, namespace_labels: &Labels, delta: i64) {
         for (query, counts) in self.cached.get_mut().unwrap_or_else(PoisonError::into_inner) {
             if query.selects(pod, namespace_labels)
                 && let Some(domain) = query.domain(place.node)
@@ -324,7 +324,7 @@ impl Index {
         self.count_held(pod, place, delta);
     }
 
-    fn count_held(&mut self, pod: &PodData, Place { node, symbols, .. }: Place<'_>, delta: i64) {
+    fn count_held(&mut self, pod: &PodInfo, Place { node, symbols, .. }: Place<'_>, delta: i64) {
         let affinity = &pod.affinity;
         let terms = (affinity.required_anti.iter().map(|term| (None, term)))
             .chain(affinity.required.iter().map(|term| (Some(REQUIRED_WEIGHT), term)))

@@ -27,7 +27,7 @@ pub(super) async fn answer(
     let mut backups = Vec::new();
     if !nodes.is_empty() {
         backups = loss_notes(&Client::new(client.clone(), env.clone()), &nodes).await;
-        let loss = quorate_scheduler::run::loss(client, nodes, env).await?;
+        let loss = quorate_scheduler::loss(client, nodes, env).await?;
         objections.extend(loss.objections);
         notes = loss.notes;
     }

@@ -5,8 +5,8 @@ use crate::objects::Deployment;
 /// Pods above and below the wanted size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
-    pub surge: i32,
-    pub unavailable: i32,
+    pub(crate) surge: i32,
+    pub(crate) unavailable: i32,
 }
 
 /// Percentages of surge round up, of unavailability down; if both come out as 0, one pod may be missing, as a roll

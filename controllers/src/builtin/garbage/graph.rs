@@ -8,25 +8,25 @@ use quorate_api::name::ObjectKey;
 
 use crate::kind::ResourceType;
 
-pub const FOREGROUND: &str = "foregroundDeletion";
-pub const ORPHAN: &str = "orphan";
+pub(crate) const FOREGROUND: &str = "foregroundDeletion";
+pub(crate) const ORPHAN: &str = "orphan";
 /// How many of the latest owners that were deleted with the policy Orphan are remembered.
 const ORPHANING_MAX: usize = 1000;
 
 /// One object, as far as ownership goes.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Item {
-    pub uid: String,
-    pub resource: Arc<ResourceType>,
-    pub key: ObjectKey,
-    pub resource_version: String,
-    pub owners: Vec<OwnerReference>,
-    pub finalizers: Vec<String>,
-    pub deleting: bool,
+pub(crate) struct Item {
+    pub(crate) uid: String,
+    pub(crate) resource: Arc<ResourceType>,
+    pub(crate) key: ObjectKey,
+    pub(crate) resource_version: String,
+    pub(crate) owners: Vec<OwnerReference>,
+    pub(crate) finalizers: Vec<String>,
+    pub(crate) deleting: bool,
 }
 
 #[derive(Debug, Default)]
-pub struct Graph {
+pub(crate) struct Graph {
     /// Owners whose deletion a watch has told, for as long as they have dependents.
     departed: BTreeSet<String>,
     /// Owners that have orphaned their dependents, the oldest first. A watch that lags may show further ones.
@@ -41,7 +41,7 @@ pub struct Graph {
 // === impl Item ===
 
 impl Item {
-    pub fn of(resource: &Arc<ResourceType>, metadata: ObjectMeta) -> Option<Self> {
+    pub(crate) fn of(resource: &Arc<ResourceType>, metadata: ObjectMeta) -> Option<Self> {
         let mut owners = metadata.owner_references.unwrap_or_default();
         owners.shrink_to_fit();
         Some(Self {
@@ -60,17 +60,17 @@ impl Item {
     }
 
     /// On its way out, once those that block it are gone.
-    pub fn awaits_dependents(&self) -> bool {
+    pub(crate) fn awaits_dependents(&self) -> bool {
         self.deleting && self.holds(FOREGROUND)
     }
 
     /// On its way out, once its dependents have let go of it.
-    pub fn orphans_dependents(&self) -> bool {
+    pub(crate) fn orphans_dependents(&self) -> bool {
         self.deleting && self.holds(ORPHAN)
     }
 
     /// Whether `reference`, written in `dependent`, speaks of this object and not of one elsewhere with its uid.
-    pub fn is_meant_by(&self, dependent: &Item, reference: &OwnerReference) -> bool {
+    pub(crate) fn is_meant_by(&self, dependent: &Item, reference: &OwnerReference) -> bool {
         let reachable = self.key.namespace.is_none() || self.key.namespace == dependent.key.namespace;
         let (group, _) = reference.api_version.split_once('/').unwrap_or(("", ""));
         reachable
@@ -79,7 +79,7 @@ impl Item {
             && self.resource.group == group
     }
 
-    pub fn is_blocking(&self, owner: &str) -> bool {
+    pub(crate) fn is_blocking(&self, owner: &str) -> bool {
         self.owners.iter().any(|own| own.uid == owner && own.block_owner_deletion == Some(true))
     }
 }
@@ -87,17 +87,17 @@ impl Item {
 // === impl Graph ===
 
 impl Graph {
-    pub fn get(&self, uid: &str) -> Option<&Item> {
+    pub(crate) fn get(&self, uid: &str) -> Option<&Item> {
         self.items.get(uid).map(Box::as_ref)
     }
 
-    pub fn dependents(&self, owner: &str) -> Vec<Item> {
+    pub(crate) fn dependents(&self, owner: &str) -> Vec<Item> {
         let uids = self.dependents.get(owner).into_iter().flatten();
         uids.filter_map(|uid| self.get(uid)).cloned().collect()
     }
 
     /// Returns the uids that the change concerns.
-    pub fn put(&mut self, item: Item) -> Vec<String> {
+    pub(crate) fn put(&mut self, item: Item) -> Vec<String> {
         let old = self.get(&item.uid);
         let was_waiting = old.is_some_and(Item::awaits_dependents);
         let mut woken = Vec::new();
@@ -138,7 +138,7 @@ impl Graph {
     }
 
     /// Returns the uids that the loss concerns.
-    pub fn remove(&mut self, uid: &str) -> Vec<String> {
+    pub(crate) fn remove(&mut self, uid: &str) -> Vec<String> {
         let Some(item) = self.items.remove(uid) else { return Vec::new() };
         let mut woken: Vec<String> = self.dependents.get(uid).into_iter().flatten().cloned().collect();
         for owner in &item.owners {
@@ -151,14 +151,14 @@ impl Graph {
     }
 
     /// As [`Graph::remove`], for an object that was deleted. Its kind may go with it, and then nobody can be asked.
-    pub fn depart(&mut self, uid: &str) -> Vec<String> {
+    pub(crate) fn depart(&mut self, uid: &str) -> Vec<String> {
         if self.dependents.contains_key(uid) {
             self.departed.insert(uid.to_owned());
         }
         self.remove(uid)
     }
 
-    pub fn has_departed(&self, uid: &str) -> bool {
+    pub(crate) fn has_departed(&self, uid: &str) -> bool {
         self.departed.contains(uid)
     }
 
@@ -176,7 +176,7 @@ impl Graph {
     }
 
     /// A list has been read to its end: what it did not name is gone.
-    pub fn retain(&mut self, resource: &ResourceType, listed: &BTreeSet<String>) -> Vec<String> {
+    pub(crate) fn retain(&mut self, resource: &ResourceType, listed: &BTreeSet<String>) -> Vec<String> {
         if !self.populated.contains(resource) {
             return Vec::new();
         }
@@ -186,7 +186,7 @@ impl Graph {
     }
 
     /// The kind itself is no more. Its dependents are not woken: whether their owners still live cannot be asked.
-    pub fn forget(&mut self, resource: &ResourceType) {
+    pub(crate) fn forget(&mut self, resource: &ResourceType) {
         self.retain(resource, &BTreeSet::new());
         self.populated.remove(resource);
     }

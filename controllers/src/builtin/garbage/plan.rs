@@ -7,7 +7,7 @@ use crate::plan::{Action, Delete, Plan, Propagation, Target};
 
 /// The state of one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub(crate) enum Owner {
     Lives,
     Gone,
     /// Leaves once its dependents are gone.

@@ -27,7 +27,7 @@ const VOUCHED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPress
 const NO_EXECUTE: &str = "NoExecute";
 const NO_SCHEDULE: &str = "NoSchedule";
 
-pub(crate) fn plan(observed: &Observed, now: Timestamp) -> Plan {
+pub(super) fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let node = observed.node.as_ref();
     let mut plan = Plan::nothing();
     let mut conditions = node.status.conditions.clone();

@@ -137,7 +137,7 @@ fn pods_of_a_silent_node_are_no_longer_ready() {
 #[tokio::test(start_paused = true)]
 async fn only_a_change_is_a_sign_of_life() {
     let env = Env::simulated(now(), 1);
-    let lifecycle = NodeLifecycle::new(Duration::from_secs(40), env.clone());
+    let lifecycle = NodeLifecycle::new(Duration::from_secs(40), false, env.clone());
     let node = node(&ready("True"), &json!([]), false);
     let lease = |micros: &str| -> Lease {
         serde_json::from_value(json!({"spec": {"renewTime": format!("1999-01-01T00:00:00.{micros}Z")}})).unwrap()

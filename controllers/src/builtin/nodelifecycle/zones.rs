@@ -36,11 +36,15 @@ pub(super) struct Zones {
     /// Nodes that were given up and do not have their taint yet.
     given_up: BTreeSet<String>,
     /// The nodes of a zone without any ready node are given up all at once.
-    pub(super) fails_over: bool,
+    fails_over: bool,
     pub(super) census: Census,
 }
 
 impl Zones {
+    pub(super) fn new(fails_over: bool) -> Self {
+        Self { fails_over, ..Self::default() }
+    }
+
     /// Notes a change of a node. Returns the unready nodes, if their eviction may have been released or held by it.
     pub(super) fn note(&mut self, name: &str, old: Option<&Node>, new: Option<&Node>) -> Vec<String> {
         let domains = [old, new].map(|node| node.map(Node::failure_domain));

@@ -4,8 +4,8 @@ use super::*;
 use crate::storage::{Kind, Update};
 
 /// Nodes `a` and `b`, each in a zone of its name, and a class `late` that binds with the first pod.
-fn view(class: &Value) -> ClusterView {
-    let mut view = ClusterView::default();
+fn view(class: &Value) -> View {
+    let mut view = View::default();
     for name in ["a", "b"] {
         let node = json!({"metadata": {"name": name, "labels": {"topology.kubernetes.io/zone": name}}});
         view.put_node(NodeInfo::from_json(&node).unwrap());
@@ -15,7 +15,7 @@ fn view(class: &Value) -> ClusterView {
     view
 }
 
-fn put(view: &mut ClusterView, kind: Kind, name: &str, mut object: Value) {
+fn put(view: &mut View, kind: Kind, name: &str, mut object: Value) {
     let key = (if kind == Kind::Claims { "n" } else { "" }.to_owned(), name.to_owned());
     object["metadata"]["name"] = json!(name);
     object["metadata"]["uid"] = json!(name);
@@ -25,15 +25,15 @@ fn put(view: &mut ClusterView, kind: Kind, name: &str, mut object: Value) {
     view.storage.apply(Update::Put(kind, key, object));
 }
 
-fn pod(name: &str, node: &str, claims: &[&str]) -> PodData {
+fn pod(name: &str, node: &str, claims: &[&str]) -> PodInfo {
     let volumes: Vec<Value> =
         claims.iter().map(|claim| json!({"persistentVolumeClaim": {"claimName": claim}})).collect();
     let pod = json!({"metadata": {"name": name, "namespace": "n"}, "spec": {"nodeName": node, "volumes": volumes}});
-    PodData::from_json(&pod).unwrap()
+    PodInfo::from_json(&pod).unwrap()
 }
 
 /// For each node, the objection; empty if there is none.
-fn objections(view: &ClusterView, claims: &[&str]) -> Vec<String> {
+fn objections(view: &View, claims: &[&str]) -> Vec<String> {
     let pod = pod("p", "", claims);
     let cycle = CycleState::new(view, &pod);
     view.node_refs()

@@ -16,7 +16,7 @@ use super::Settled;
 use super::groups::{Condition, Group, Update};
 use crate::api::{POD_GROUPS, patch_status};
 use crate::devices::ClaimWrites;
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::run::Done;
 use crate::run::bind::{binding, together};
 use crate::run::observe::{Input, Sink};
@@ -70,7 +70,7 @@ pub(in crate::run) async fn watch(client: kube::Client, Sink { inputs, progress,
 pub(super) fn bind(
     client: &Client,
     group: &PodKey,
-    placements: &[PodData],
+    placements: &[PodInfo],
     claims: ClaimWrites,
 ) -> BoxFuture<'static, Done> {
     let bindings: Vec<Value> = placements.iter().map(|pod| binding(pod, &pod.node_name)).collect();

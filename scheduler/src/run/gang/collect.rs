@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::groups::Seniority;
 use super::{Gangs, by_profile};
-use crate::filter::RuleSet;
+use crate::filter::FilterSet;
 use crate::planner::{self, Claim, Plan};
-use crate::pod::{PodData, PodKey};
+use crate::pod::{PodInfo, PodKey};
 use crate::run::Scheduler;
 use crate::sample;
 use crate::schedule::Decision;
@@ -25,7 +25,7 @@ const LONGEST_REVIEW: Duration = Duration::from_secs(7 * 86_400);
 
 pub(super) struct Collector {
     seniority: Seniority,
-    placements: Vec<PodData>,
+    placements: Vec<PodInfo>,
     members: BTreeSet<PodKey>,
     /// The Unix second by which the pods in its way are stopped, if all of them have a deadline.
     starts_by: Option<i64>,
@@ -41,19 +41,19 @@ impl Collector {
 
 impl Gangs {
     /// Whether room is being collected for another namespace than that of `members`.
-    pub(in crate::run) fn collects_for_another(&self, members: &[PodData]) -> bool {
+    pub(in crate::run) fn collects_for_another(&self, members: &[PodInfo]) -> bool {
         self.collector.as_ref().is_some_and(|own| members.iter().any(|pod| pod.namespace() != own.group().0))
     }
 }
 
 impl Scheduler {
     /// Settles whether the next decisions, which are about `members`, may use the collected room.
-    pub(in crate::run) fn open_collected(&mut self, members: &[PodData], always: bool) {
+    pub(in crate::run) fn open_collected(&mut self, members: &[PodInfo], always: bool) {
         let (state, groups) = (&mut self.view.preemption, &self.gangs.groups);
         let Some(collector) = &self.gangs.collector else { return };
         let now = self.env.clock.wall().as_second();
         let group = members.first().and_then(|pod| groups.seniority(groups.of(&pod.key)?));
-        let is_exempt = |pod: &PodData| {
+        let is_exempt = |pod: &PodInfo| {
             pod.priority > collector.seniority.0.0
                 || state.nomination(&pod.key).is_some()
                 || sample::named_node(pod).is_some()
@@ -65,7 +65,7 @@ impl Scheduler {
 
     /// Prepares the decision for a pod that is bound by itself. A waiting gang must not keep a service down, so a pod that does
     /// not end gets collected room if it fits nowhere else.
-    pub(super) fn single(&mut self, pod: PodData) -> PodData {
+    pub(super) fn single(&mut self, pod: PodInfo) -> PodInfo {
         self.stop_collecting_for(&pod.key);
         self.open_collected(std::slice::from_ref(&pod), false);
         if self.view.preemption.holds_collected && !self.view.preemption.lifetimes.contains_key(&pod.key) {
@@ -82,21 +82,21 @@ impl Scheduler {
     }
 
     fn hold(&mut self, collector: Option<Collector>) {
-        let mut collected: BTreeMap<String, Vec<PodData>> = BTreeMap::new();
+        let mut collected: BTreeMap<String, Vec<PodInfo>> = BTreeMap::new();
         for pod in collector.iter().flat_map(|collector| &collector.placements) {
             collected
                 .entry(pod.node_name.clone())
                 .or_default()
-                .push(PodData { node_name: String::new(), ..pod.clone() });
+                .push(PodInfo { node_name: String::new(), ..pod.clone() });
         }
         (self.view.preemption.collected, self.view.preemption.holds_collected) = (collected, false);
         if std::mem::replace(&mut self.gangs.collector, collector).is_some() {
-            self.wake(RuleSet::FREED);
+            self.wake(FilterSet::FREED);
         }
     }
 
     /// What the gang holds, if that still answers its claim.
-    fn held_by(&self, key: &PodKey, claim: &Claim<'_>) -> Option<Vec<PodData>> {
+    fn held_by(&self, key: &PodKey, claim: &Claim<'_>) -> Option<Vec<PodInfo>> {
         let collector = self.gangs.collector.as_ref().filter(|own| own.group() == key)?;
         let ready = claim.members.iter().filter(|pod| collector.members.contains(&pod.key)).count();
         (ready == claim.need.count && ready == collector.members.len()).then(|| collector.placements.clone())
@@ -118,13 +118,13 @@ impl Scheduler {
         let earlier = current.filter(|own| own.group() == key).map(|own| (own.planned, own.review_after));
         let (now, ends) = (self.env.clock.now(), self.expected_ends(key));
         let is_due = earlier.is_some_and(|(planned, after)| now >= planned + after);
-        let all_end = |pod: &PodData| ends.contains_key(&pod.key).then_some(LEAVING);
+        let all_end = |pod: &PodInfo| ends.contains_key(&pod.key).then_some(LEAVING);
         if let Some(held) = self.held_by(key, claim).filter(|_| !is_due)
             && planner::confirm(&mut self.view, &held, &Policy::ranking(&all_end)).is_some()
         {
             return;
         }
-        let rank = |pod: &PodData| ends.get(&pod.key).map(|(expected, _)| *expected);
+        let rank = |pod: &PodInfo| ends.get(&pod.key).map(|(expected, _)| *expected);
         let may_hold = !ends.is_empty() && claim.members.iter().all(|pod| self.tenancy.may_displace(pod));
         let plan = may_hold.then(|| {
             let mut choose = by_profile(&self.profiles, &mut self.sequence);

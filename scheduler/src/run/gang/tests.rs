@@ -61,7 +61,7 @@ impl Stage {
         spec.as_object_mut().unwrap().entry("restartPolicy").or_insert("Never".into());
         let status = json!({"phase": phase, "startTime": spec.get("nodeName").map(|_| START)});
         let pod = json!({"metadata": {"namespace": "a", "name": name, "uid": name}, "spec": spec, "status": status});
-        self.0.learn(Change::Pod(Box::new(PodData::from_json(&pod).unwrap())));
+        self.0.learn(Change::Pod(Box::new(PodInfo::from_json(&pod).unwrap())));
         self.0.observe_for_preemption(Observed::pod(key(name), &pod));
     }
 
