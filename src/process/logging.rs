@@ -14,15 +14,13 @@ use crate::flags::commands::LogFormat;
 pub(crate) type LevelHandle = reload::Handle<EnvFilter, Registry>;
 
 /// Libraries that tell at `info` what only their authors need; a filter that names them wins.
-const QUIET: [(&str, &str); 6] = [
+const QUIET: [(&str, &str); 5] = [
     ("openraft", "error"),
     // Calls an error whatever still comes while a store stops.
     ("openraft::raft::raft_inner", "off"),
     ("kube_runtime", "error"),
     // Calls every failed request an error, whatever its caller makes of it.
     ("kube_client::client::builder", "off"),
-    // Each query of each pod.
-    ("hickory_server", "warn"),
     // Each handshake that is repeated or expires, without naming the peer.
     ("boringtun::noise", "off"),
 ];
@@ -30,35 +28,9 @@ const QUIET: [(&str, &str); 6] = [
 /// Targets that are one word. The others have `_` or `::` in them.
 const CRATES: [&str; 10] = ["quorate", "openraft", "kube", "hyper", "h2", "tonic", "tower", "axum", "rustls", "tokio"];
 
-/// Modules that moved to another crate: the target that users' filters name, and today's.
-const MOVED: [(&str, &str); 7] = [
-    ("quorate_node::", "quorate_node_network::"),
-    ("quorate::manifests", "quorate_operations::manifests"),
-    ("quorate::run::admin_kubeconfig", "quorate_operations::kubeconfig::admin"),
-    ("quorate::run::health", "quorate_operations::health"),
-    ("quorate::run::member_metrics", "quorate_operations::health::metrics"),
-    ("quorate::run::upgrade", "quorate_operations::upgrade"),
-    ("quorate::run::virtual_ip", "quorate_operations::virtual_ip"),
-];
-
-/// The same directive for the moved modules that it names, or whose former parent it names.
-fn for_moved_modules(directive: &str) -> impl Iterator<Item = String> {
-    let (target, level) = directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()));
-
-    MOVED.iter().filter_map(move |(old, new)| match directive.strip_prefix(old) {
-        Some(rest) => Some(format!("{new}{rest}")),
-        None => (target.contains("::") && old.starts_with(target)).then(|| format!("{new}{level}")),
-    })
-}
-
 fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
     let unnamed = QUIET.iter().filter(|(target, _)| !filter.contains(target));
     let mut directives: Vec<String> = unnamed.map(|(target, level)| format!("{target}={level}")).collect();
-
-    // Of two directives for one target the later wins, so parents come first.
-    let mut by_depth: Vec<&str> = filter.split(',').collect();
-    by_depth.sort_by_key(|directive| directive.matches("::").count());
-    directives.extend(by_depth.into_iter().flat_map(for_moved_modules));
 
     for directive in filter.split(',') {
         let directive = if directive.eq_ignore_ascii_case("warning") { "warn" } else { directive };
@@ -118,19 +90,6 @@ pub(crate) fn follow_signals(handle: LevelHandle, initial: &str) -> anyhow::Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_filter_follows_a_module_that_has_moved() {
-        use tracing::{Level, enabled};
-
-        let filter = parse("warn,quorate_node::proxy=debug,quorate::run::health=off,quorate::run=info").unwrap();
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
-            assert!(enabled!(target: "quorate_node_network::proxy::nft", Level::DEBUG));
-            assert!(!enabled!(target: "quorate_node_network::dns", Level::INFO));
-            assert!(enabled!(target: "quorate_operations::virtual_ip", Level::INFO));
-            assert!(!enabled!(target: "quorate_operations::health", Level::ERROR));
-        });
-    }
 
     #[test]
     fn a_misspelt_level_does_not_turn_the_log_off() {

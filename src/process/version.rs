@@ -1,6 +1,6 @@
 //! What this build is.
 
-/// The commit this was built from.
+/// The last commit that changed this program's sources.
 pub(crate) const COMMIT: &str = env!("QUORATE_COMMIT");
 
 /// When that commit was made.

@@ -13,7 +13,7 @@ const HEAD_WORDS: [&str; 5] = ["now", "Start at", "Flow", "nvariants", "Bounds"]
 /// Of the peers' and the runtime's protocols.
 const NAMED_BY_GENERATED_CODE: [&str; 2] = ["prost", "tonic_prost"];
 /// Crates that may depend on any other, and that none may depend on.
-const TOP: [&str; 4] = ["quorate-tests", "quorate-bench", "quorate-cost", "quorate-chaos"];
+const TOP: [&str; 4] = ["quorate-tests", "quorate-bench", "quorate-cost", "quorate-rigs"];
 /// The API server, from the bottom up. Each layer may depend on those before it.
 const LAYERS: [&str; 8] = [
     "quorate-apiserver-storage",
@@ -53,6 +53,8 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-terminal", BTreeSet::from(["quorate-env"])),
         ("quorate-lab", BTreeSet::from(["quorate-env", "quorate-terminal"])),
         ("quorate-scenario", leaf.into_iter().chain(["quorate-lab", "quorate-terminal"]).collect()),
+        // It ships, and must link no server.
+        ("quorate-chaos", BTreeSet::from(["quorate-scenario", "quorate-terminal"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         ("quorate-restic", BTreeSet::from(leaf)),
@@ -159,7 +161,7 @@ fn crates_depend_only_on_what_the_design_allows() {
 }
 
 #[test]
-fn modules_keep_their_order_and_product_code_stays_out_of_compat() {
+fn modules_keep_their_order() {
     let script = repository().join("tests/lint/module_order.py");
     let output = std::process::Command::new("python3").arg("-B").arg(script).output().unwrap();
     let [cycles, findings] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));

@@ -3,7 +3,7 @@
 //!
 //! Knows the public items of the crates that it wires together, and nothing of the binary. The checks know only the
 //! recorded history. One seed gives one trace if the process runs nothing else and its `getrandom` is seeded, as that of
-//! `quorate-chaos` is.
+//! `quorate-rigs` is.
 //!
 //! Start at [`run`], then `plan` (what a seed chooses) and `check` (what must hold).
 //!
@@ -15,8 +15,8 @@
 //! slower than the defaults, and a node's grace period is 20 s. Liveness is checked with one faulty member at a time.
 //!
 //! Invariants:
-//! - a seed gives the same trace again (`chaos/tests/it.rs`);
-//! - each check fails on a bad history (`check::tests`), and seeded bugs are caught (`chaos/tests/seeded_bugs.rs`).
+//! - a seed gives the same trace again (`chaos/rigs/tests/it.rs`);
+//! - each check fails on a bad history (`check::tests`), and seeded bugs are caught (`chaos/rigs/tests/seeded_bugs.rs`).
 //!
 //! Bounds: `STARTUP_LIMIT`, `CONVERGENCE_LIMIT`, `user::ATTEMPTS_MAX`, `balancer::FRAMES_IN_FLIGHT`.
 

@@ -1,4 +1,4 @@
-//! The command line of `quorate-chaos scenario`, and what `quorate-chaos clean` does to an existing cluster.
+//! The command line of `quorate-chaos scenario` and `quorate-chaos clean`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,6 +11,7 @@ use quorate_lab::interrupt;
 use quorate_lab::process::run_words;
 use quorate_lab::programs::{on_path, quorate_binary};
 use quorate_reflector::client::Request;
+use quorate_terminal::answer;
 use tokio::runtime::Runtime;
 
 use crate::api::{self, Api};
@@ -288,6 +289,8 @@ fn connect(kubeconfig: &Path, context: Option<&str>, runtime: &Runtime) -> Resul
 
 #[derive(Debug, Args)]
 pub struct CleanFlags {
+    /// Only this run, by its process ID.
+    run: Option<u32>,
     /// Instead, remove the cordons, policies and ConfigMaps that scenarios have left in this cluster.
     #[arg(long, value_name = "FILE", conflicts_with = "run")]
     kubeconfig: Option<PathBuf>,
@@ -303,15 +306,19 @@ pub struct CleanFlags {
 }
 
 impl CleanFlags {
-    /// None without `--kubeconfig`.
-    pub fn run(&self) -> Option<Result<()>> {
-        self.kubeconfig.as_ref().map(|kubeconfig| {
-            let runtime = Runtime::new()?;
-            let (api, _server) = connect(kubeconfig, self.context.as_deref(), &runtime)?;
-            let namespaces: Vec<&str> = self.namespace.iter().map(String::as_str).collect();
-            let wanted = Leftovers { cordons: namespaces.is_empty(), policies: true, writes: true };
-            existing::clean(&api, self.run_id.as_deref(), &namespaces, wanted)?.into_iter().for_each(say);
-            Ok(())
-        })
+    pub fn run(&self) -> Result<()> {
+        let Some(kubeconfig) = &self.kubeconfig else {
+            for directory in quorate_lab::lab::clean(self.run)? {
+                answer::say(format_args!("removed {} and what it belonged to", directory.display()))?;
+            }
+            return Ok(());
+        };
+
+        let runtime = Runtime::new()?;
+        let (api, _server) = connect(kubeconfig, self.context.as_deref(), &runtime)?;
+        let namespaces: Vec<&str> = self.namespace.iter().map(String::as_str).collect();
+        let wanted = Leftovers { cordons: namespaces.is_empty(), policies: true, writes: true };
+        existing::clean(&api, self.run_id.as_deref(), &namespaces, wanted)?.into_iter().for_each(say);
+        Ok(())
     }
 }

@@ -25,7 +25,6 @@ mod api;
 pub mod command;
 mod excerpt;
 mod existing;
-#[doc(hidden)]
 pub mod explore;
 mod fault;
 mod halt;
@@ -45,7 +44,6 @@ mod spec;
 mod task;
 mod testbed;
 mod trace;
-#[doc(hidden)]
 pub mod up;
 mod validate;
 mod verdict;

@@ -19,7 +19,7 @@ struct Said {
 }
 
 fn run(seed: u64, bug: Option<&str>) -> Said {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-chaos"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-rigs"));
     command.args(["seed", &seed.to_string()]);
     command.args(bug.into_iter().flat_map(|bug| ["--bug", bug]));
     let output = command.output().unwrap();
@@ -101,7 +101,7 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 14] = [
 const CONTROL_PLANE_SEEDS: u64 = 100;
 
 fn control_plane(seed: u64, flags: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-chaos"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-rigs"));
     String::from_utf8(command.args(["control-plane", "seed", &seed.to_string()]).args(flags).output().unwrap().stdout)
         .unwrap()
 }

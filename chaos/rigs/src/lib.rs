@@ -1,4 +1,4 @@
-//! Faults, recorded histories and the checks that judge them.
+//! Test rigs for Quorate itself: faults, recorded histories and the checks that judge them. Nothing here is shipped.
 //!
 //! It may know every other crate; nothing depends on it. The history and its checks know none of them.
 //!
@@ -14,7 +14,6 @@
 
 pub mod check;
 pub mod client;
-mod compat;
 pub mod entropy;
 pub mod history;
 mod liveness;

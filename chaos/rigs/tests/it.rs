@@ -4,7 +4,7 @@
 use std::process::Command;
 
 fn run(seed: u64) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate-chaos")).args(["seed", &seed.to_string()]).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate-rigs")).args(["seed", &seed.to_string()]).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -26,7 +26,7 @@ fn clients_make_up_for_the_time_that_faults_took() {
 }
 
 fn control_plane(arguments: &[&str]) -> std::process::Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate-chaos")).arg("control-plane").args(arguments).output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_quorate-rigs")).arg("control-plane").args(arguments).output().unwrap()
 }
 
 #[test]
@@ -46,6 +46,6 @@ fn a_seed_of_the_control_plane_gives_the_same_history_again_also_with_logs() {
 #[test]
 fn an_ordinary_build_refuses_to_enable_a_seeded_bug() {
     let output = control_plane(&["seed", "0", "--bug", "force-delete"]);
-    assert_eq!(output.stderr, b"quorate-chaos: --bug needs a build with the cargo feature seeded-bugs\n");
+    assert_eq!(output.stderr, b"quorate-rigs: --bug needs a build with the cargo feature seeded-bugs\n");
     assert!(!output.status.success());
 }

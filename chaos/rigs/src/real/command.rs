@@ -7,8 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_env::{Random, Scope};
 use quorate_lab::interrupt;
-use quorate_lab::lab::{self, Lab};
-use quorate_scenario::command::CleanFlags;
+use quorate_lab::lab::Lab;
 use quorate_terminal::answer;
 use tokio::runtime::Handle;
 
@@ -18,12 +17,9 @@ use super::network::link::Link;
 use super::network::switch::{Switch, Weather};
 use super::robustness::RobustnessFlags;
 use super::run::{self, Plan};
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::Command;
 
 #[derive(Debug, Subcommand)]
-#[doc(hidden)]
-pub enum RealCommand {
+pub enum Command {
     /// Inject faults into real members, up to two at a time. As root.
     Run(RunFlags),
     /// Measure how long writes are unavailable when the leader of real members fails. As root.
@@ -32,13 +28,6 @@ pub enum RealCommand {
     Calm(CalmFlags),
     /// Validate real members under faults with etcd's robustness traffic and model. As root, in a clone.
     Robustness(RobustnessFlags),
-    /// Remove what killed runs have left.
-    Clean {
-        /// Only this run, by its process ID.
-        run: Option<u32>,
-        #[command(flatten)]
-        cluster: CleanFlags,
-    },
 }
 
 #[derive(Debug, Args)]
@@ -102,35 +91,28 @@ struct Beside {
     lost: u64,
 }
 
-impl RealCommand {
+impl Command {
     /// Returns how many promises were broken. Must be called before any thread is started: see [`Lab::enter`].
     pub fn run(self) -> anyhow::Result<usize> {
-        if let Self::Clean { cluster, .. } = &self
-            && let Some(cleaned) = cluster.run()
-        {
-            return cleaned.map(|()| 0);
-        }
-
         log_to_stderr();
         match self {
             Self::Run(flags) => disturb(&flags),
             Self::Failover(FailoverFlags { times, kills, etcd_every, rows, beside, seed }) => {
                 let times = Times { each: times, kills: kills.unwrap_or(times), etcd_every };
                 measure(beside, |places, systems, handle| {
-                    failover::measure_rows(places, systems, times, &rows, seed, handle)
+                    failover::measure(places, systems, times, &rows, seed, handle)
                 })
             }
             Self::Calm(CalmFlags { minutes, stress, beside }) => {
                 let duration = Duration::from_secs_f64(minutes * 60.0);
-                measure(beside, |places, systems, handle| calm::watch_under(stress, places, systems, duration, handle))
+                measure(beside, |places, systems, handle| calm::watch(stress, places, systems, duration, handle))
             }
             Self::Robustness(flags) => flags.run(),
-            Self::Clean { run, .. } => clean(run).map(|()| 0),
         }
     }
 }
 
-pub(crate) fn log_to_stderr() {
+fn log_to_stderr() {
     tracing_subscriber::fmt().with_ansi(false).with_writer(|| answer::Diagnostics).with_target(false).init();
 }
 
@@ -142,7 +124,7 @@ fn disturb(flags: &RunFlags) -> anyhow::Result<usize> {
         members: flags.members,
         faults,
     };
-    let report = run::run_rounds(&plan, &partial, std::env::var_os("QUORATE_KEEP").is_some())?;
+    let report = run::run(&plan, &partial, std::env::var_os("QUORATE_KEEP").is_some())?;
     answer::say(&report)?;
     Ok(report.count)
 }
@@ -174,11 +156,4 @@ fn measure<T: Display>(
     }
     places.lab.ended_in_order();
     Ok(0)
-}
-
-pub(crate) fn clean(run: Option<u32>) -> anyhow::Result<()> {
-    for directory in lab::clean(run)? {
-        answer::say(format_args!("removed {} and what it belonged to", directory.display()))?;
-    }
-    Ok(())
 }

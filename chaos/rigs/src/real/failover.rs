@@ -26,7 +26,6 @@ use tokio::runtime::Handle;
 use super::cluster::{Cluster, Places, Program, folders};
 use super::contact::Leader;
 use super::network::cuts::Cuts;
-pub use crate::compat::measure;
 pub use blow::Blow;
 use pulse::{Pulse, Writers};
 use rows::LeaderFault;
@@ -102,7 +101,7 @@ impl Times {
 }
 
 /// Measures the selected rows for every system to which their fault applies.
-pub(crate) fn measure_rows(
+pub(crate) fn measure(
     places: &Places,
     systems: &[System],
     times: Times,

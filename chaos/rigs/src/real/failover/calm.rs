@@ -48,11 +48,7 @@ struct Row {
 }
 
 /// Each of `systems` for `duration`, under writes.
-pub fn watch(places: &Places, systems: &[System], duration: Duration, handle: &Handle) -> Result<Table> {
-    watch_under(Stress::default(), places, systems, duration, handle)
-}
-
-pub(crate) fn watch_under(
+pub(crate) fn watch(
     stress: Stress,
     places: &Places,
     systems: &[System],

@@ -23,7 +23,6 @@ use super::network::Network;
 use crate::Report;
 use crate::check::{Promise, check, told};
 use crate::client::{Client, Member, TransportError};
-pub use crate::compat::run_total_faults as run;
 use crate::history::{Demands, FaultKind, History, Received, Revision, Time};
 use crate::recorder::{Hits, Recorder};
 use crate::workload::{self, Mix, Workload};
@@ -109,7 +108,7 @@ pub(super) fn select_faults(names: &[String], members: usize) -> Result<(Vec<Fau
 
 /// Round after round, each with members of its own, until one shows a broken promise: what it left is to be looked into.
 /// Must be called before any thread is started: see [`Lab::enter`].
-pub(crate) fn run_rounds(plan: &Plan, partial: &[PartialFault], keep: bool) -> Result<Report> {
+pub(crate) fn run(plan: &Plan, partial: &[PartialFault], keep: bool) -> Result<Report> {
     disk::keep_mounts_private()?;
     let lab = Lab::enter(keep)?;
     interrupt::watch()?;

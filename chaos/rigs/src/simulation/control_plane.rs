@@ -21,7 +21,6 @@ const STACK_BYTES: usize = 8 << 20;
 
 /// See the module.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Command {
     /// Simulate the workloads and faults of one seed, in this process; the same seed does the same again
     Seed(Seed),
