@@ -16,8 +16,6 @@ use serde_json::json;
 
 use crate::client::{Client, Error, api_client};
 use crate::cluster::{self, CLUSTERS};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{AgentConfig as Config, run_agent as run};
 use crate::credentials::proxy::Proxy;
 use crate::enrollment::MEMBERS_PATH;
 use crate::token::Token;
@@ -34,10 +32,8 @@ const ROTATION_RETRY_MIN: Duration = Duration::from_secs(1);
 const MAINTENANCE_PERIOD: Duration = Duration::from_secs(5);
 const ROTATION_RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// Build it with [`Options::new`], so that fields can be added.
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct Options {
+pub struct Config {
     /// An administrator of the member cluster.
     pub member: Client,
     pub token: Option<Token>,
@@ -45,7 +41,6 @@ pub struct Options {
     pub name: Option<String>,
     /// Replaces the URLs that the token names, unless it is empty.
     pub hub_urls: Vec<String>,
-    #[doc(hidden)]
     pub hub_proxy: Option<Proxy>,
     /// The age at which the certificate is replaced.
     pub rotate_after: Duration,
@@ -54,15 +49,15 @@ pub struct Options {
 }
 
 /// Runs until it is dropped or meets an error that retries cannot fix. Cancel `scope` afterwards.
-pub fn serve(config: Options, scope: Scope) -> BoxFuture<'static, Result<(), String>> {
+pub fn run(config: Config, scope: Scope) -> BoxFuture<'static, Result<(), String>> {
     Box::pin(async move {
-        let Options { member, .. } = &config;
+        let Config { member, .. } = &config;
         let version =
             retry(member.env(), "read the cluster's version", || Box::pin(cluster::read_version(member))).await?;
         // A Quorate cluster runs them on its own leader.
         if !cluster::is_quorate(&version) {
-            let controllers = member::Config::new(member.kube().clone());
-            scope.spawn_lasting("member", member::run(controllers, member.env().clone(), scope.child("member")));
+            let controllers = member::run(member.kube().clone(), member.env().clone(), scope.child("member"));
+            scope.spawn_lasting("member", controllers);
         } else if config.controllers_only {
             return Err(
                 "--controllers-only: a Quorate cluster runs these controllers itself, and needs no agent".into()
@@ -93,19 +88,7 @@ async fn retry<'a, T>(
     }
 }
 
-impl Options {
-    pub fn new(member: Client, rotate_after: Duration) -> Self {
-        Self {
-            member,
-            token: None,
-            name: None,
-            hub_urls: Vec::new(),
-            hub_proxy: None,
-            rotate_after,
-            controllers_only: false,
-        }
-    }
-
+impl Config {
     /// The hub's URLs are tried in turn.
     fn hub_url<'a>(&'a self, stored: &'a [String], attempt: usize) -> &'a str {
         let urls = if self.hub_urls.is_empty() { stored } else { &self.hub_urls };
@@ -113,7 +96,7 @@ impl Options {
     }
 }
 
-async fn stay_connected(config: &Options, mut credential: Credential, scope: &Scope) {
+async fn stay_connected(config: &Config, mut credential: Credential, scope: &Scope) {
     let env = config.member.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     let (mut attempt, mut refusals, mut last_code, mut obtained) = (0, 0, None, env.clock.now());
@@ -187,7 +170,7 @@ async fn open(credential: &Credential, url: &str, proxy: Option<&Proxy>) -> Resu
 }
 
 /// Keeps the hub's URLs current. Resolves with the next credential once this one is due and its successor is stored.
-async fn maintain(config: &Options, current: &mut Credential, hub: &Client, obtained: Instant) -> Credential {
+async fn maintain(config: &Config, current: &mut Credential, hub: &Client, obtained: Instant) -> Credential {
     let env = hub.env();
     let mut backoff = Backoff::new(ROTATION_RETRY_MIN, ROTATION_RETRY_MAX, env.random.clone());
     let (mut is_unsaved, mut not_before) = (false, env.clock.now());
@@ -203,7 +186,6 @@ async fn maintain(config: &Options, current: &mut Credential, hub: &Client, obta
             }
             not_before = env.clock.now() + backoff.next_delay();
         }
-        // An older hub refuses this request, and the URLs stay as they are.
         let path = format!("{}/tunnel{MEMBERS_PATH}", CLUSTERS.path("", &current.cluster));
         if let Ok(mut answer) = hub.create(&path, &json!({})).await {
             let urls = answer.get_mut("urls").and_then(|urls| serde_json::from_value(urls.take()).ok());
@@ -215,5 +197,25 @@ async fn maintain(config: &Options, current: &mut Credential, hub: &Client, obta
         }
         let due = config.rotate_after.saturating_sub(age).max(ROTATION_RETRY_MIN);
         env.clock.sleep(due.min(env.random.jitter(MAINTENANCE_PERIOD, 0.2))).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_agent_exits_if_its_own_cluster_refuses_it() {
+        let config = Config {
+            member: crate::mock::server(|_, _, _| (403, json!({"message": "no"}))),
+            token: None,
+            name: None,
+            hub_urls: Vec::new(),
+            hub_proxy: None,
+            rotate_after: Duration::ZERO,
+            controllers_only: false,
+        };
+
+        assert_eq!(run(config, Scope::root("agent")).await.unwrap_err(), "cannot read the cluster's version: no");
     }
 }

@@ -6,8 +6,6 @@ use quorate_api::quantity::Quantity;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Error, Request, Resource, text};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{cluster::Cluster, cluster::Spec, ensure_namespace, identity, version};
 
 pub const GROUP: &str = "federation.quorate.io";
 pub const API_VERSION: &str = "federation.quorate.io/v1alpha1";
@@ -24,19 +22,18 @@ pub const ALL: &str = "all";
 /// Keeps a Cluster whose `deletionPolicy` is `Delete` until its copies are deleted.
 pub const COPIES_FINALIZER: &str = "federation.quorate.io/delete-copies";
 /// A node sets this label to `true` if it enforces at-most-one Leases.
-pub const FENCING_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
+pub(crate) const FENCING_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 pub(crate) const IDENTITY_PATH: &str = "/api/v1/namespaces/kube-system";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
-pub struct ClusterInfo {
+pub struct Cluster {
     pub metadata: Metadata,
-    pub spec: ClusterSpec,
-    pub status: Status,
+    pub(crate) spec: ClusterSpec,
+    pub(crate) status: Status,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Metadata {
     pub name: String,
@@ -52,8 +49,7 @@ pub struct Metadata {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[doc(hidden)]
-pub struct ClusterSpec {
+pub(crate) struct ClusterSpec {
     pub mode: Mode,
     /// The Secret in [`NAMESPACE`] that holds the kubeconfig, in mode `Direct`.
     pub secret_ref: Option<SecretRef>,
@@ -75,8 +71,8 @@ pub struct ClusterSpec {
 }
 
 /// How the hub reaches a member's API server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mode {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(crate) enum Mode {
     /// The hub connects with a kubeconfig.
     #[default]
     Direct,
@@ -84,21 +80,21 @@ pub enum Mode {
     Agent,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SecretRef {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(crate) struct SecretRef {
     pub name: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Taint {
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Taint {
     pub key: String,
     #[serde(default)]
     pub value: String,
     pub effect: TaintEffect,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TaintEffect {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) enum TaintEffect {
     /// Nothing new is placed here without a toleration.
     NoSchedule,
     /// What does not tolerate the taint also moves away.
@@ -106,16 +102,16 @@ pub enum TaintEffect {
 }
 
 /// What happens to the copies in a member when its Cluster is deleted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DeletionPolicy {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(crate) enum DeletionPolicy {
     #[default]
     Orphan,
     Delete,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Status {
+pub(crate) struct Status {
     pub conditions: Vec<Condition>,
     /// The UID of the member's `kube-system` namespace, recorded at first contact.
     #[serde(rename = "clusterID")]
@@ -134,9 +130,9 @@ pub struct Status {
 }
 
 /// Quantities, as in a Node's status.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct Resources {
+pub(crate) struct Resources {
     pub cpu: String,
     pub memory: String,
     pub pods: String,
@@ -154,7 +150,7 @@ pub struct Condition {
     pub observed_generation: i64,
 }
 
-impl ClusterInfo {
+impl Cluster {
     pub fn name(&self) -> &str {
         &self.metadata.name
     }
@@ -180,16 +176,12 @@ impl ClusterInfo {
 }
 
 impl Resources {
-    pub fn milli_cpu(&self) -> i64 {
+    pub(crate) fn milli_cpu(&self) -> i64 {
         parse(&self.cpu).milli_value()
     }
 
-    pub fn memory_bytes(&self) -> i64 {
+    pub(crate) fn memory_bytes(&self) -> i64 {
         parse(&self.memory).value()
-    }
-
-    pub fn pod_count(&self) -> i64 {
-        parse(&self.pods).value()
     }
 }
 
@@ -216,7 +208,7 @@ pub(crate) async fn read_version(rest: &Client) -> Result<String, Error> {
 }
 
 /// Whether a version is one of Quorate's, whose leader runs the member controllers itself.
-pub fn is_quorate(version: &str) -> bool {
+pub(crate) fn is_quorate(version: &str) -> bool {
     version.contains("+quorate")
 }
 

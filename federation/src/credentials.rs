@@ -3,9 +3,7 @@
 //! A kubeconfig can make its reader run a program or send a local file to a server. The hub therefore accepts only a
 //! list of harmless fields, and never hands the client library anything else.
 
-#[doc(hidden)]
 pub mod plugin;
-#[doc(hidden)]
 pub mod proxy;
 pub(crate) mod validity;
 
@@ -19,8 +17,6 @@ use serde_json::{Value, json};
 
 use self::proxy::Proxy;
 use crate::client::{Error, text};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::client;
 use crate::routes::BoxError;
 
 /// Set to "true" on a member's Secret, it has the hub exchange the credential for an account of its own.
@@ -45,7 +41,7 @@ const CLUSTER_FIELDS: [&str; 6] = [
 const USER_FIELDS: [&str; 5] = ["client-certificate-data", "client-key-data", "token", "username", "password"];
 
 /// Reduces a kubeconfig to one context (the current one by default), or says why the hub will not use it.
-pub fn minify(kubeconfig: &str, context: Option<&str>) -> Result<Value, String> {
+pub(crate) fn minify(kubeconfig: &str, context: Option<&str>) -> Result<Value, String> {
     // The parser's message would quote the text, which holds a key.
     let file = Kubeconfig::parse(kubeconfig.as_bytes()).map_err(|_quoting| "the kubeconfig is not valid YAML")?;
     let entry = |section: Section, what: &str, name: &str| {
@@ -111,17 +107,13 @@ pub fn member_client(kubeconfig: &str) -> Result<kube::Client, String> {
     let file: kube::config::Kubeconfig =
         serde_json::from_value(minified).map_err(|_quoting| "invalid kubeconfig: a field has the wrong type")?;
     let config = kube::Config::try_from(file).map_err(|error| invalid(&error))?;
-    client_through(&config, proxy.as_ref()).map_err(|error| format!("invalid kubeconfig: {error}"))
+    kube_client(&config, proxy.as_ref()).map_err(|error| format!("invalid kubeconfig: {error}"))
 }
 
 /// A client that never retries, and sends small writes at once: Nagle's algorithm would stall a tunnel's frames.
-pub fn kube_client(config: &kube::Config) -> Result<kube::Client, Error> {
-    client_through(config, None)
-}
-
+///
 /// `config.proxy_url` is not used: the client library takes it from `HTTPS_PROXY` without regard to `NO_PROXY`.
-#[doc(hidden)]
-pub fn client_through(config: &kube::Config, proxy: Option<&Proxy>) -> Result<kube::Client, Error> {
+pub fn kube_client(config: &kube::Config, proxy: Option<&Proxy>) -> Result<kube::Client, Error> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -183,6 +175,14 @@ users: [{{name: a, user: {{{user}}}}}, {{name: b, user: {{token: other}}}}]"
             let error = minify(&kubeconfig(cluster, user), None).unwrap_err();
             assert!(error.contains(refusal), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_invalid_ca_makes_no_client() {
+        let mut config = kube::Config::new("https://eu.example".parse().unwrap());
+        config.root_cert = Some(vec![b"no certificate".to_vec()]);
+
+        assert_eq!(kube_client(&config, None).err().map(|error| error.code()), Some(None));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use quorate_env::Scope;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Error, Request, Severity, items, record_event, text};
-use crate::cluster::{API_VERSION, CLUSTERS, ClusterInfo, Mode, NAMESPACE};
+use crate::cluster::{API_VERSION, CLUSTERS, Cluster, Mode, NAMESPACE};
 use crate::config::{Config, Sign};
 use crate::credentials::validity::{VALIDITY_ANNOTATION, Validity};
 use crate::members::Registry;
@@ -130,7 +130,7 @@ impl Enrollment {
         Ok(response)
     }
 
-    fn cluster(&self, call: &Call) -> Result<(Arc<ClusterInfo>, Arc<Link>), Status> {
+    fn cluster(&self, call: &Call) -> Result<(Arc<Cluster>, Arc<Link>), Status> {
         // Any other method would be authorized as a weaker verb than `create`.
         if call.request.method() != Method::POST {
             return Err(Status::failure(Reason::MethodNotAllowed, "this subresource accepts only POST"));

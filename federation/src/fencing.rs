@@ -8,22 +8,20 @@ pub mod arbiter;
 
 use serde_json::{Value, json};
 
-use crate::cluster::{ClusterInfo, FENCING_LABEL};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{cluster::refusal, service};
+use crate::cluster::{Cluster, FENCING_LABEL};
 
 /// On a pod: the workload, as `KIND/NAME`, whose Lease it needs. The Lease belongs to the workload rather than to the
 /// decision, so that it also holds when one Placement replaces another.
 pub const WORKLOAD_ANNOTATION: &str = quorate_api::fencing::WORKLOAD_ANNOTATION;
 /// On a pod: the `PlacementDecision` that says which cluster may hold the Lease.
-pub const DECISION_ANNOTATION: &str = quorate_api::fencing::DECISION_ANNOTATION;
+pub(crate) const DECISION_ANNOTATION: &str = quorate_api::fencing::DECISION_ANNOTATION;
 /// On a custom resource, set to "true": its operator runs no pods for it, so there is nothing to fence.
-pub const NO_PODS_ANNOTATION: &str = "federation.quorate.io/runs-no-pods";
+pub(crate) const NO_PODS_ANNOTATION: &str = "federation.quorate.io/runs-no-pods";
 /// Where the built-in kinds, and custom resources that follow them, keep a pod template.
 const TEMPLATES: [&str; 3] = ["/spec/template", "/spec/jobTemplate/spec/template", "/template"];
 
 /// Why the cluster cannot enforce at-most-one, if it cannot.
-pub(crate) fn refusal_of(cluster: &ClusterInfo) -> Option<String> {
+pub(crate) fn refusal(cluster: &Cluster) -> Option<String> {
     let status = &cluster.status;
     let cause = match status.distribution.as_str() {
         _ if status.at_most_one => return None,
@@ -39,13 +37,13 @@ pub(crate) fn refusal_of(cluster: &ClusterInfo) -> Option<String> {
 }
 
 /// Whether an operator may build pods for this custom resource that [`decorate`] cannot mark.
-pub fn escapes(custom_resource: &Value) -> bool {
+pub(crate) fn escapes(custom_resource: &Value) -> bool {
     let is_template = |pointer| custom_resource.pointer(pointer).is_some_and(|it| it["spec"]["containers"].is_array());
     custom_resource["metadata"]["annotations"][NO_PODS_ANNOTATION] != "true" && !TEMPLATES.into_iter().any(is_template)
 }
 
 /// Marks the pods of a rendered copy. Objects without a pod template stay as they are.
-pub fn decorate(copy: &mut Value, decision: &str) {
+pub(crate) fn decorate(copy: &mut Value, decision: &str) {
     let text = |pointer| copy.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let workload = format!("{}/{}", text("/kind"), text("/metadata/name"));
     let own = (text("/apiVersion") == "v1" && text("/kind") == "Pod").then_some("");
@@ -103,12 +101,13 @@ mod tests {
 
     #[test]
     fn a_refusal_names_its_cause() {
-        let mut cluster = ClusterInfo::default();
+        let mut cluster = Cluster::default();
+        assert!(refusal(&cluster).unwrap().contains("the hub has not reached it"));
         (cluster.status.distribution, cluster.status.nodes) = ("Kubernetes".to_owned(), 3);
-        assert!(refusal_of(&cluster).unwrap().contains("not a Quorate cluster"));
+        assert!(refusal(&cluster).unwrap().contains("not a Quorate cluster"));
         cluster.status.distribution = "Quorate".to_owned();
-        assert!(refusal_of(&cluster).unwrap().contains("no fencing watchdog"));
+        assert!(refusal(&cluster).unwrap().contains("no fencing watchdog"));
         cluster.status.at_most_one = true;
-        assert_eq!(refusal_of(&cluster), None);
+        assert_eq!(refusal(&cluster), None);
     }
 }

@@ -6,26 +6,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::HeaderValue;
 
-/// Reads a URL for the check of a rollout, and gives the status code and body. The second argument is the CAs to trust
-/// in PEM, or empty for the machine's.
-pub type Fetch = Arc<dyn Fn(String, Vec<u8>) -> BoxFuture<'static, Result<(u16, Bytes), String>> + Send + Sync>;
-
-/// Gives a [`Fetch`] that sends this `Authorization` header, and follows no redirect.
-#[doc(hidden)]
-pub type FetchAs = Arc<dyn Fn(Option<HeaderValue>) -> Fetch + Send + Sync>;
-
-/// For a client that cannot authenticate: a check with a credential fails.
-pub(crate) fn anonymous(fetch: Fetch) -> FetchAs {
-    Arc::new(move |authorization| match authorization {
-        Some(_) => failing("this hub's HTTP client sends no credentials"),
-        None => Arc::clone(&fetch),
-    })
+/// A GET request for the check of a rollout.
+#[expect(missing_debug_implementations, reason = "the URL and the header are secret")]
+pub struct Get {
+    pub url: String,
+    /// The CAs to trust in PEM, or empty for the machine's.
+    pub ca_pem: Vec<u8>,
+    pub authorization: Option<HeaderValue>,
 }
 
-fn failing(message: &'static str) -> Fetch {
-    Arc::new(move |_, _| Box::pin(std::future::ready(Err(message.to_owned()))))
-}
-
-pub(crate) fn without_network() -> Fetch {
-    failing("this hub has no HTTP client")
-}
+/// Sends the request, follows no redirect, and gives the status code and body.
+pub type Fetch = Arc<dyn Fn(Get) -> BoxFuture<'static, Result<(u16, Bytes), String>> + Send + Sync>;

@@ -7,7 +7,7 @@ use quorate_env::{Env, Scope};
 
 pub use crate::autoscaled::Autoscaled;
 use crate::client::api_client;
-pub use crate::config::{Config, Connect, Sign};
+pub use crate::config::{Config, Connect, FeatureLevel, Sign};
 use crate::members::Registry;
 pub use crate::view::streams::{REFUSAL_HINT as STREAM_REFUSAL_HINT, prefix as stream_prefix};
 use crate::{install, services};
@@ -16,7 +16,7 @@ use crate::{install, services};
 pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         tokio::select! {
-            () = install::gate::install(&config, &env, &scope) => {}
+            () = install::for_leader(&config, &env, &scope) => {}
             () = scope.cancelled() => return,
         }
         let hub = api_client(config.client.clone(), env.clone());

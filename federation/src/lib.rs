@@ -28,7 +28,6 @@ pub mod agent;
 mod autoscaled;
 pub mod client;
 pub mod cluster;
-mod compat;
 mod config;
 pub mod credentials;
 mod enrollment;
@@ -38,11 +37,10 @@ pub mod hub;
 pub mod install;
 mod leases;
 pub mod member;
-pub mod members;
+mod members;
 #[cfg(test)]
 mod mock;
 mod object;
-#[doc(hidden)]
 pub mod overview;
 pub mod placement;
 pub mod propagate;
@@ -54,6 +52,3 @@ pub mod token;
 mod tunnel;
 mod view;
 mod watcher;
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{rest, watch};

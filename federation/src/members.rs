@@ -33,9 +33,7 @@ use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Client, Error, api_client, text};
-use crate::cluster::{self, CLUSTERS, ClusterInfo};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::members::{Member, Members, Snapshot};
+use crate::cluster::{self, CLUSTERS, Cluster};
 use crate::config::Connect;
 use crate::object;
 use crate::watcher::{self, Event, Source};
@@ -48,7 +46,7 @@ const START_RETRY_MIN: Duration = Duration::from_millis(100);
 const START_RETRY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub(crate) enum Reach {
     /// This leader has no verdict so far.
     Unknown,
     Reachable,
@@ -57,7 +55,7 @@ pub enum Reach {
 
 #[derive(Clone)]
 pub(crate) struct MemberCluster {
-    pub(crate) cluster: Arc<ClusterInfo>,
+    pub(crate) cluster: Arc<Cluster>,
     /// The same client for the life of the Cluster. Unless the member is reachable its requests fail at once, and
     /// requests in flight fail when the member becomes unreachable.
     pub(crate) client: kube::Client,
@@ -227,7 +225,7 @@ impl Registry {
 
     fn insert(&self, object: Value) {
         let recorded = Recorded::of(&object);
-        let Ok(cluster) = object::whole::<ClusterInfo>(&object).map(Arc::new) else { return };
+        let Ok(cluster) = object::whole::<Cluster>(&object).map(Arc::new) else { return };
         let name = cluster.name().to_owned();
         match self.link(&name) {
             Some(link) if link.uid == cluster.metadata.uid => {

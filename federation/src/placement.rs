@@ -6,9 +6,9 @@
 pub(crate) mod behaviour;
 pub(crate) mod budget;
 pub mod decide;
-pub mod decision;
-pub mod divide;
-pub mod fleet;
+pub(crate) mod decision;
+pub(crate) mod divide;
+pub(crate) mod fleet;
 #[cfg(test)]
 mod golden;
 pub(crate) mod groups;
@@ -19,7 +19,7 @@ pub mod policy;
 pub(crate) mod quota;
 pub(crate) mod record;
 pub(crate) mod registry;
-pub mod ring;
+pub(crate) mod ring;
 pub(crate) mod rollout;
 
 use crate::client::Resource;
@@ -27,7 +27,7 @@ use crate::cluster::API_VERSION;
 
 pub const PLACEMENTS: Resource = Resource::new(API_VERSION, "placements", "Placement");
 pub const CLUSTER_PLACEMENTS: Resource = Resource::new(API_VERSION, "clusterplacements", "ClusterPlacement");
-pub const DECISIONS: Resource = Resource::new(API_VERSION, "placementdecisions", "PlacementDecision");
+pub(crate) const DECISIONS: Resource = Resource::new(API_VERSION, "placementdecisions", "PlacementDecision");
 
 /// The taint of a drained Cluster. It cannot be tolerated.
 pub const DRAIN_TAINT: &str = "federation.quorate.io/drain";
@@ -44,7 +44,7 @@ pub fn is_system_namespace(name: &str) -> bool {
 }
 
 /// A hash that is the same in every release and on every machine.
-pub fn stable_hash(parts: &[&str]) -> u64 {
+pub(crate) fn stable_hash(parts: &[&str]) -> u64 {
     use sha2::Digest;
     let mut hasher = sha2::Sha256::new();
     for part in parts {

@@ -8,7 +8,6 @@
 //! leader verifies all copies by listing them. A copy is deleted only when the planner says so, and one that
 //! [`claims`] depend on only after a user's [`deletion`] of its template. After a [`restore`] nothing is changed unasked.
 
-#[doc(hidden)]
 pub mod adopt;
 mod claims;
 mod defaults;
@@ -16,7 +15,7 @@ pub mod deletion;
 pub mod explain;
 mod fit;
 mod homes;
-pub mod kinds;
+pub(crate) mod kinds;
 mod link;
 mod lookup;
 mod marks;
@@ -43,7 +42,7 @@ mod shares;
 mod skip_mark;
 mod store;
 mod survey;
-pub mod template;
+pub(crate) mod template;
 mod usage;
 mod webhook;
 mod worker;
@@ -64,8 +63,6 @@ use self::kinds::{Kind, ObjectKey};
 use self::link::Observed;
 use self::restore::Restore;
 use crate::client::{Client, Error, Request, text};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::start_propagation as start;
 use crate::config::Config;
 use crate::members::Registry;
 use crate::placement::policy::PolicyName;
@@ -73,7 +70,7 @@ use crate::placement::policy::PolicyName;
 /// Set to "true" on every copy.
 pub const MANAGED_LABEL: &str = "federation.quorate.io/managed";
 /// An object on the hub with this label set to "true" is not copied.
-pub const LOCAL_LABEL: &str = "federation.quorate.io/local";
+pub(crate) const LOCAL_LABEL: &str = "federation.quorate.io/local";
 const FIELD_MANAGER: &str = "quorate-federation";
 /// Each leader writes this ConfigMap to get a revision above those of all earlier leaders.
 const TERM_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/quorate-federation-term";
@@ -86,17 +83,18 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Propagates until the scope is cancelled. `hub` must be fenced by the leader's term.
 pub(crate) fn spawn(hub: Client, members: Registry, config: &Config, scope: &Scope) {
     let tasks = scope.clone();
-    let config = config.clone();
+    let Config { autoscaled, fetch, .. } = config.clone();
     scope.spawn_lasting_until_cancelled("placement", async move {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env().random.clone());
         let mut planner = loop {
-            match Box::pin(planner::Planner::load(&hub, &members, &tasks)).await {
+            let loading = planner::Planner::load(&hub, &members, autoscaled.clone(), Arc::clone(&fetch), &tasks);
+            match Box::pin(loading).await {
                 Ok(planner) => break planner,
                 Err(error) => tracing::warn!(%error, "retrying to load the placement decisions"),
             }
             hub.env().clock.sleep(backoff.next_delay()).await;
         };
-        Box::pin(planner.run(&config)).await;
+        Box::pin(planner.run()).await;
     });
 }
 

@@ -20,9 +20,9 @@ use serde_json::Value;
 const REQUEST_BYTES_MAX: usize = 3 << 20;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-pub type Body = UnsyncBoxBody<Bytes, BoxError>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, BoxError>;
 pub type Answer = Result<Response<Body>, Status>;
-pub type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Answer> + Send + Sync>;
+pub(crate) type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Answer> + Send + Sync>;
 
 /// An authorized request for `clusters/CLUSTER/SUBRESOURCE/REST`.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Routes {
 
 impl Routes {
     /// Serves `subresource` until `scope` is cancelled; calls in flight then fail.
-    pub fn serve(&self, subresource: &'static str, scope: &Scope, handler: Handler) {
+    pub(crate) fn serve(&self, subresource: &'static str, scope: &Scope, handler: Handler) {
         self.0.write().insert(subresource, (scope.clone(), handler));
         let (routes, ended) = (self.clone(), scope.clone());
         scope.spawn("route", async move {
@@ -70,26 +70,26 @@ impl Routes {
     }
 }
 
-pub fn full(bytes: impl Into<Bytes>) -> Body {
+pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(BoxError::from).boxed_unsync()
 }
 
 /// A 200 response.
-pub fn json(value: &Value) -> Response<Body> {
+pub(crate) fn json(value: &Value) -> Response<Body> {
     let mut response = Response::new(full(value.to_string()));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
 /// A failure as an API server sends it.
-pub fn failure(status: &Status) -> Response<Body> {
+pub(crate) fn failure(status: &Status) -> Response<Body> {
     let mut response = json(&serde_json::to_value(status).unwrap_or_default());
     *response.status_mut() = http::StatusCode::from_u16(status.code).unwrap_or(http::StatusCode::BAD_GATEWAY);
     response
 }
 
 /// The whole body of a request.
-pub async fn read(body: Body) -> Result<Bytes, Status> {
+pub(crate) async fn read(body: Body) -> Result<Bytes, Status> {
     read_up_to(body, REQUEST_BYTES_MAX).await.map_err(|why| Status::bad_request(format!("invalid request body: {why}")))
 }
 

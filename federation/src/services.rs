@@ -3,7 +3,7 @@
 //! The work is split so that the data path never depends on the hub:
 //! - The hub (`spawn`) watches the ServiceExports of every member, opens node ports for them, and writes into each
 //!   member one `ClusterSetService` for each exported name: all exports of that name, as that member can reach them.
-//! - Each member (`run_import`) turns its ClusterSetServices into a ServiceImport, a derived Service and EndpointSlices,
+//! - Each member (`import`) turns its ClusterSetServices into a ServiceImport, a derived Service and EndpointSlices,
 //!   which any service proxy routes. It reads its own endpoints itself and probes the remote ones.
 //!
 //! Start reading at `model`, then the two pure planners `export_plan` and `import_plan`. `exporter` and `importer` are
@@ -49,21 +49,16 @@ mod weights;
 mod withdrawal;
 mod worker;
 
-pub use self::definitions::EXPORT_DEFINITION;
-pub(crate) use self::definitions::ZONE_DEFINITION;
+pub(crate) use self::definitions::{EXPORT_DEFINITION, ZONE_DEFINITION};
 pub(crate) use self::exporter::spawn;
 pub use self::global::server::serve_names;
-pub(crate) use self::importer::run_import;
-#[doc(hidden)]
-pub use self::settings::BACKENDS_ANNOTATION;
+pub(crate) use self::importer::import;
 pub use self::settings::{
-    HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SPILL_OVER_ANNOTATION,
-    WEIGHTS_ANNOTATION, validate_annotation,
+    BACKENDS_ANNOTATION, HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION,
+    SPILL_OVER_ANNOTATION, WEIGHTS_ANNOTATION, validate_annotation,
 };
-pub use self::tiers::SpillOver;
-pub(crate) use self::withdrawal::{disconnect, withdraw_from};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{import, start_services as start, withdraw};
+use self::tiers::SpillOver;
+pub(crate) use self::withdrawal::withdraw_from;
 
 pub const EXPORTS: Resource = Resource::new("multicluster.x-k8s.io/v1beta1", "serviceexports", "ServiceExport");
 const IMPORTS: Resource = Resource::new("multicluster.x-k8s.io/v1beta1", "serviceimports", "ServiceImport");
@@ -87,7 +82,6 @@ pub(crate) fn import_name(service: &str) -> String {
 }
 
 /// The Service that leads to one cluster's part of an import.
-#[doc(hidden)]
 pub fn backend_name(service: &str, cluster: &str) -> String {
     let readable = format!("{}-{cluster}", import_name(service));
     if readable.len() <= MAX_NAME {

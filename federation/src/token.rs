@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Error, Resource, text};
-use crate::cluster::{self, ClusterInfo, GROUP, NAMESPACE};
+use crate::cluster::{self, Cluster, GROUP, NAMESPACE};
 use crate::credentials;
 use crate::credentials::proxy::Proxy;
 
@@ -45,7 +45,7 @@ impl HubAddress {
         config.root_cert = Some(self.authorities.iter().filter_map(|der| STANDARD.decode(der).ok()).collect());
         config.tls_server_name.clone_from(&self.server_name);
         config.auth_info = serde_json::from_value(user).map_err(|error| Error::transport(&error))?;
-        credentials::client_through(&config, proxy)
+        credentials::kube_client(&config, proxy)
     }
 }
 
@@ -64,10 +64,9 @@ impl std::fmt::Debug for Token {
 
 impl Token {
     /// Issues a token for `cluster`, and revokes an earlier one that is unused.
-    #[doc(hidden)]
-    pub async fn for_cluster(
+    pub async fn issue(
         hub: &Client,
-        cluster: &ClusterInfo,
+        cluster: &Cluster,
         address: HubAddress,
         lifetime: Duration,
     ) -> Result<Self, Error> {
@@ -106,7 +105,7 @@ pub(crate) fn account_name(cluster: &str) -> String {
 /// Lets only `subject` POST to these subresources of one Cluster, until the Cluster is deleted.
 pub(crate) async fn grant(
     hub: &Client,
-    cluster: &ClusterInfo,
+    cluster: &Cluster,
     role: &str,
     resources: &[&str],
     subject: Value,

@@ -29,11 +29,11 @@ const PACED_PAGE_SIZE: usize = 100;
 type Events = futures::stream::BoxStream<'static, Result<reflector::Event<bytes::Bytes>, reflector::Error>>;
 
 /// Namespace ("" if cluster-scoped) and name.
-pub type Key = (String, String);
+pub(crate) type Key = (String, String);
 
 type Notify = dyn Fn(Option<&Key>) + Send;
 
-pub fn key(object: &Value) -> Key {
+pub(crate) fn key(object: &Value) -> Key {
     (text(object, "/metadata/namespace").to_owned(), text(object, "/metadata/name").to_owned())
 }
 
@@ -194,7 +194,6 @@ pub(crate) struct Cache(Arc<Shared>);
 struct Shared {
     objects: RwLock<BTreeMap<Key, Arc<Value>>>,
     synced: watch::Sender<bool>,
-    error: RwLock<Option<Error>>,
 }
 
 impl Cache {
@@ -206,7 +205,7 @@ impl Cache {
 
     fn spawn(scope: &Scope, source: Source, changed: Box<Notify>) -> Self {
         let synced = watch::Sender::new(false);
-        let cache = Self(Arc::new(Shared { objects: RwLock::default(), synced, error: RwLock::default() }));
+        let cache = Self(Arc::new(Shared { objects: RwLock::default(), synced }));
         let shared = Arc::clone(&cache.0);
         scope.spawn_until_cancelled(&format!("watch {}", source.resource.plural), async move {
             run(&source, &mut move |event| shared.update(event, &*changed)).await;
@@ -232,20 +231,12 @@ impl Cache {
     pub(crate) async fn synced(&self) {
         drop(self.0.synced.subscribe().wait_for(|synced| *synced).await);
     }
-
-    /// The last failure, unless a list or an event has arrived since.
-    pub(crate) fn error(&self) -> Option<Error> {
-        self.0.error.read().clone()
-    }
 }
 
 impl Shared {
     fn update(&self, event: Event, changed: &dyn Fn(Option<&Key>)) {
         let key = match event {
-            Event::Failed(error) => {
-                *self.error.write() = Some(error);
-                return;
-            }
+            Event::Failed(_) => return,
             Event::Listed(objects) => {
                 *self.objects.write() = objects.into_iter().map(|object| (key(&object), trim(object))).collect();
                 self.synced.send_replace(true);
@@ -262,13 +253,12 @@ impl Shared {
                 Some(key)
             }
         };
-        *self.error.write() = None;
         changed(key.as_ref());
     }
 }
 
 /// Drops `managedFields`, which are often half of an object.
-pub fn trim(mut object: Value) -> Arc<Value> {
+pub(crate) fn trim(mut object: Value) -> Arc<Value> {
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
         metadata.remove("managedFields");
     }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Uri};
+use http::{HeaderMap, Uri};
 use quorate_apiserver::outbound::Outbound;
 use quorate_apiserver::server::Server;
 use quorate_env::Scope;
-use quorate_federation::fetch::{Fetch, FetchAs};
+use quorate_federation::fetch::{Fetch, Get};
 
 /// Longer than a check waits, so that the check's own message is reported.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -16,15 +16,11 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// Replaces the client's own message, which quotes the URL and so a token in it.
 const INVALID: &str = "its url or caBundle is invalid (percent-encode quotes and angle brackets in a url)";
 
-pub(crate) fn fetch_as(server: &Server, scope: &Scope) -> FetchAs {
+pub(crate) fn fetch(server: &Server, scope: &Scope) -> Fetch {
     let outbound = Outbound::new(server.storage().clone(), server.env().clone(), scope);
-    Arc::new(move |authorization| fetch(outbound.clone(), authorization))
-}
-
-fn fetch(outbound: Outbound, authorization: Option<HeaderValue>) -> Fetch {
-    Arc::new(move |url, ca_pem| {
+    Arc::new(move |Get { url, ca_pem, authorization }| {
         let client = outbound.url(&url, &ca_pem);
-        let headers: HeaderMap = authorization.iter().map(|value| (AUTHORIZATION, value.clone())).collect();
+        let headers: HeaderMap = authorization.into_iter().map(|value| (AUTHORIZATION, value)).collect();
 
         Box::pin(async move {
             let client = client.ok().ok_or(INVALID)?.bounded(REPLY_BYTES_MAX);

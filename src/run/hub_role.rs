@@ -50,8 +50,9 @@ pub(crate) fn bootstrap(server: &Server, is_hub: bool, scope: &Scope) {
         let client = kube::Client::new(server.in_process(Identity::api_server(), None), "default");
         // A cluster that turned out to be no hub gets no federation API; its member exits once it is ready.
         if check(server.storage(), true).await.is_ok() {
-            while !install::is_installed(&client, install::HUB).await {
-                if let Err(error) = install::apply(&client, install::HUB).await {
+            // Data of an earlier release holds definitions that would drop or refuse fields.
+            while !install::is_installed(&client).await {
+                if let Err(error) = install::apply(&client, server.storage().store().feature_level()).await {
                     tracing::debug!(%error, "retrying the installation of the federation API");
                 }
                 server.env().clock.sleep(RETRY).await;

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use quorate_apiserver::mount::{Handler, Mount};
 use quorate_apiserver::pki::{Pki, Purpose, Subject};
 use quorate_apiserver::server::Server;
+use quorate_federation::fetch::Fetch;
 use quorate_federation::routes::{Call, Routes};
-use quorate_federation::{cluster, hub};
+use quorate_federation::{cluster, credentials, hub};
 
 #[derive(Clone)]
 pub(crate) struct HubRoutes {
     routes: Routes,
     sign: hub::Sign,
-    feature_level: Arc<dyn Fn() -> u32 + Send + Sync>,
+    feature_level: hub::FeatureLevel,
 }
 
 impl HubRoutes {
@@ -36,11 +37,15 @@ impl HubRoutes {
         Ok(Self { routes, sign, feature_level: Arc::new(move || store.feature_level()) })
     }
 
-    pub(crate) fn config(&self, client: kube::Client) -> hub::Config {
-        let mut config = hub::Config::new(client);
-        config.routes = self.routes.clone();
-        config.sign = Arc::clone(&self.sign);
-        config.feature_level = Arc::clone(&self.feature_level);
-        config
+    pub(crate) fn config(&self, client: kube::Client, autoscaled: hub::Autoscaled, fetch: Fetch) -> hub::Config {
+        hub::Config {
+            client,
+            routes: self.routes.clone(),
+            sign: Arc::clone(&self.sign),
+            connect: Arc::new(credentials::member_client),
+            autoscaled,
+            fetch,
+            feature_level: Arc::clone(&self.feature_level),
+        }
     }
 }

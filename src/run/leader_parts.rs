@@ -292,12 +292,9 @@ impl Parts {
         let (env, part) = (self.env.clone(), scope.child("federation"));
         let run = if let Some(routes) = &self.hub {
             self.hub_metrics.follow(&client, &self.env, scope);
-            let mut config = routes.config(client);
-            config.autoscaled = autoscaled;
-            config.fetch_as = Some(hub_checks::fetch_as(&self.server, &part));
-            hub::run(config, env, part)
+            hub::run(routes.config(client, autoscaled, hub_checks::fetch(&self.server, &part)), env, part)
         } else {
-            member::run(member::Config::new(client), env, part)
+            member::run(client, env, part)
         };
         scope.spawn_lasting("federation", run);
     }

@@ -10,6 +10,7 @@ use quorate_controllers::{Informers, MemberClusters, Selection};
 use quorate_env::{Env, Scope};
 use quorate_federation::hub::{self, Autoscaled, Connect};
 use quorate_federation::member;
+use quorate_federation::routes::Routes;
 use quorate_raft_store::Store;
 use quorate_scheduler::profile::DEFAULT_NAME;
 use quorate_scheduler::reschedule::Schedulers;
@@ -137,14 +138,23 @@ impl Term {
         let scheduler = quorate_scheduler::run(settings, standby, env.clone(), scope.child("scheduler"));
         scope.spawn_lasting("scheduler", scheduler);
         self.start_controllers(None, informers);
-        let config = member::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
-        scope.spawn_lasting("federation", member::run(config, env.clone(), scope.child("federation")));
+        let client = self.user(FEDERATION_USER, &[MASTERS]);
+        scope.spawn_lasting("federation", member::run(client, env.clone(), scope.child("federation")));
     }
 
     fn start_hub(&self, connect: Connect) {
         let Self { scope, env, .. } = self;
-        let mut config = hub::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
-        config.connect = connect;
+        let store = self.parts.server.storage().store().clone();
+        let config = hub::Config {
+            client: self.user(FEDERATION_USER, &[MASTERS]),
+            routes: Routes::default(),
+            sign: Arc::new(|_, _, _| Err("a simulated hub has no CA".to_owned())),
+            connect,
+            autoscaled: Autoscaled::default(),
+            fetch: Arc::new(|_| Box::pin(async { Err("a simulated hub has no HTTP client".to_owned()) })),
+            feature_level: Arc::new(move || store.feature_level()),
+        };
+
         self.start_controllers(Some(config.autoscaled.clone()), None);
         scope.spawn_lasting("federation", hub::run(config, env.clone(), scope.child("federation")));
     }

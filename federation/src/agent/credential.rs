@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::{Options, retry};
+use super::{Config, retry};
 use crate::addresses;
 use crate::client::{Client, Error, api_client, text};
 use crate::cluster::{self, CLUSTERS, NAMESPACE, SECRETS};
@@ -51,7 +51,7 @@ pub(super) struct Credential {
 }
 
 /// The stored credential, or a new one if the agent has an unused token.
-pub(super) async fn obtain(config: &Options) -> Result<Credential, String> {
+pub(super) async fn obtain(config: &Config) -> Result<Credential, String> {
     let member = &config.member;
     let secrets = retry(member.env(), "list the agent's Secrets", || {
         Box::pin(async move { member.list(&SECRETS, NAMESPACE, LABEL).await })
@@ -88,7 +88,7 @@ pub(super) async fn obtain(config: &Options) -> Result<Credential, String> {
 
 /// Whatever can be checked is checked before the token is spent.
 async fn redeem(
-    config: &Options,
+    config: &Config,
     token: &Token,
     token_digest: String,
     stored: &[Credential],

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::client::text;
-use crate::cluster::ClusterInfo;
+use crate::cluster::Cluster;
 
 /// On a Cluster: the validity of the certificate that its agent received last.
 pub(crate) const VALIDITY_ANNOTATION: &str = "federation.quorate.io/agent-certificate-validity";
@@ -29,7 +29,7 @@ impl Validity {
         }
     }
 
-    pub(crate) fn of_agent(cluster: &ClusterInfo) -> Option<Self> {
+    pub(crate) fn of_agent(cluster: &Cluster) -> Option<Self> {
         Self::parse(cluster.metadata.annotations.get(VALIDITY_ANNOTATION)?)
     }
 

@@ -131,7 +131,7 @@ impl Arbiter {
     }
 
     /// Forgets the grants that have expired, and the Leases that have none left.
-    pub fn expire(&mut self, now: Duration) {
+    pub(crate) fn expire(&mut self, now: Duration) {
         self.leases.retain(|_, lease| {
             lease.holds.retain(|_, (until, _)| now < *until);
             if lease.holds.is_empty() {

@@ -1,90 +1,61 @@
-//! Refuses the fields of the federation API that a Raft member of an earlier release does not know.
+//! Refuses the fields of the federation API that a Raft member of an earlier release does not know. Pure.
 //!
-//! Each leader installs its own definitions, so an earlier one would prune such a field and act without it. A field is
-//! gated by the last sentence of its description, which `kubectl explain` shows too.
+//! Each leader installs its own definitions, so an earlier one would prune such a field and act without it. A field
+//! names its level in the last sentence of its description, which `kubectl explain` shows too: "Needs feature level 10."
+//! Code that depends on the field compares `Config::feature_level` with that same number.
+//!
+//! The sentences for level 9 must stay, because `--dry-run` of release 0.3.0 searches the definitions for them.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
-use super::{HUB, until_done};
-use crate::config::{Config, LEVEL_MARKER, LEVEL_REFUSAL};
+use crate::client::{items, text};
 
-const POLL: Duration = Duration::from_millis(100);
+/// Every member that may lead knows the fields of this level, so they are never refused.
+pub(super) const LOWEST_LEVEL: u32 = 9;
+const MARKER: &str = "Needs feature level ";
+const RULES: &str = "x-kubernetes-validations";
+const REFUSING_RULE: &str = "false";
 
-/// Installs the hub's definitions for its present feature level, and again when that has risen.
-pub(crate) async fn install(config: &Config, env: &Env, scope: &Scope) {
-    if config.is_upgraded() {
-        return until_done(&config.client, HUB, env).await;
+/// Makes a definition refuse each field that needs more than `level`. Returns the lowest level that one of them needs.
+pub(super) fn refuse_above(level: u32, schema: &mut Value) -> Option<u32> {
+    if let Some(needed) = needed_level(schema).filter(|needed| *needed > level.max(LOWEST_LEVEL)) {
+        let message =
+            format!("needs feature level {needed}; upgrade all members of the hub, then run quorate upgrade --finish");
+        schema[RULES] = json!([{"rule": REFUSING_RULE, "message": message}]);
+        return Some(needed);
     }
 
-    let definitions: Vec<_> = HUB.iter().map(|yaml| gated(yaml).to_string()).collect();
-    let definitions: Vec<_> = definitions.iter().map(String::as_str).collect();
-    until_done(&config.client, &definitions, env).await;
-
-    let config = config.clone();
-    let env = env.clone();
-    scope.spawn_until_cancelled("feature level", async move {
-        while !config.is_upgraded() {
-            env.clock.sleep(POLL).await;
-        }
-        until_done(&config.client, HUB, &env).await;
-    });
-}
-
-fn is_marked(schema: &Value) -> bool {
-    schema["description"].as_str().is_some_and(|description| description.trim_end().ends_with(LEVEL_MARKER))
-}
-
-fn gated(yaml: &str) -> Value {
-    let mut definition = serde_saphyr::from_str(yaml).unwrap_or_default();
-    refuse_marked(&mut definition);
-    definition
-}
-
-fn refuse_marked(schema: &mut Value) {
-    if is_marked(schema) {
-        schema["x-kubernetes-validations"] = json!([{"rule": "false", "message": LEVEL_REFUSAL}]);
-    }
     match schema {
-        Value::Object(fields) => fields.values_mut().for_each(refuse_marked),
-        Value::Array(items) => items.iter_mut().for_each(refuse_marked),
-        _ => {}
+        Value::Object(fields) => fields.values_mut().filter_map(|field| refuse_above(level, field)).min(),
+        Value::Array(items) => items.iter_mut().filter_map(|item| refuse_above(level, item)).min(),
+        _ => None,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
+fn needed_level(schema: &Value) -> Option<u32> {
+    let (_, rest) = schema["description"].as_str()?.rsplit_once(MARKER)?;
+    rest.trim_end().strip_suffix('.')?.parse().ok()
+}
 
-    use super::*;
-    use crate::client::text;
+/// The fields that a definition neither prunes nor refuses, such as `v1alpha1/spec/taints/key`.
+pub(super) fn accepted(definition: &Value) -> BTreeSet<String> {
+    let versions = items(definition, "/spec/versions").iter();
+    let mut open: Vec<(String, &Value)> =
+        versions.map(|version| (text(version, "/name").to_owned(), &version["schema"]["openAPIV3Schema"])).collect();
 
-    fn accepted(path: String, schema: &Value, fields: &mut BTreeSet<String>) {
-        if schema["x-kubernetes-validations"][0]["message"] == LEVEL_REFUSAL {
-            return;
+    let mut fields = BTreeSet::new();
+    while let Some((path, schema)) = open.pop() {
+        if schema[RULES][0]["rule"] == REFUSING_RULE {
+            continue;
         }
-        let properties = schema.get("items").unwrap_or(schema)["properties"].as_object();
-        for (name, field) in properties.into_iter().flatten().filter(|_| path.rsplit('/').next() != Some("selector")) {
-            accepted(format!("{path}/{name}"), field, fields);
-        }
+
+        let properties = schema["properties"].as_object().into_iter().flatten();
+        open.extend(properties.map(|(name, field)| (format!("{path}/{name}"), field)));
+        let elements = ["items", "additionalProperties"].into_iter().filter_map(|key| schema.get(key));
+        open.extend(elements.map(|element| (path.clone(), element)));
         fields.insert(path);
     }
-
-    #[test]
-    fn below_level_9_users_can_write_exactly_the_fields_of_level_8() {
-        let mut fields = BTreeSet::new();
-        for definition in HUB.iter().map(|yaml| gated(yaml)) {
-            let kind = text(&definition, "/spec/names/kind");
-            let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-            // A Placement has no field that a ClusterPlacement lacks.
-            if matches!(kind, "Cluster" | "ClusterPlacement") {
-                accepted(kind.to_owned(), &schema["properties"]["spec"], &mut fields);
-            }
-        }
-
-        let released: BTreeSet<_> = include_str!("fields-level-8.txt").lines().map(str::to_owned).collect();
-        assert_eq!(fields.symmetric_difference(&released).collect::<Vec<_>>(), [""; 0], "see LEVEL_MARKER");
-    }
+    fields
 }

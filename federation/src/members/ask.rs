@@ -9,7 +9,7 @@ use quorate_env::Env;
 use super::direct::Route;
 use super::health::Problem;
 use crate::client::{Client, Error, Request, api_client};
-use crate::cluster::{self, ClusterInfo, Mode};
+use crate::cluster::{self, Cluster, Mode};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// An overloaded server queues requests for longer than [`TIMEOUT`] before it answers 429, but not its health checks.
@@ -20,7 +20,7 @@ pub(super) const UNAUTHORIZED: &str = "Unauthorized";
 /// Tries all routes at once. Returns the first that leads to the cluster `known`, or else the most telling outcome.
 pub(super) async fn identity(
     routes: Vec<Route>,
-    (cluster, known): (&ClusterInfo, &str),
+    (cluster, known): (&Cluster, &str),
     env: &Env,
 ) -> Result<(Route, String), Problem> {
     let mut asking = FuturesUnordered::new();
@@ -72,7 +72,7 @@ fn busy(retry_after: Duration) -> Problem {
     Problem { retry_after, ..Problem::refusal(BUSY, message.to_owned()) }
 }
 
-fn problem(cluster: &ClusterInfo, error: &Error) -> Problem {
+fn problem(cluster: &Cluster, error: &Error) -> Problem {
     // The TLS library's errors reach us only as text. An alert or a certificate comes from a server that runs.
     let says = |words: &str| error.is_no_answer() && error.message().contains(words);
     let is_certificate_refused = says("received fatal alert")
@@ -105,7 +105,7 @@ fn problem(cluster: &ClusterInfo, error: &Error) -> Problem {
     }
 }
 
-pub(super) fn join_again(cluster: &ClusterInfo) -> String {
+pub(super) fn join_again(cluster: &Cluster) -> String {
     match cluster.spec.mode {
         Mode::Direct => {
             format!("run `quorate federation join {} --member-kubeconfig FILE` with a valid one", cluster.name())

@@ -6,7 +6,7 @@ use super::Registry;
 use super::health::Problem;
 use super::secret::Stored;
 use crate::addresses;
-use crate::cluster::{ClusterInfo, KUBECONFIG_KEY, NAMESPACE, SECRETS};
+use crate::cluster::{Cluster, KUBECONFIG_KEY, NAMESPACE, SECRETS};
 
 #[derive(Clone)]
 pub(super) struct Route {
@@ -37,7 +37,7 @@ impl Direct {
     pub(super) async fn routes(
         &mut self,
         members: &Registry,
-        cluster: &ClusterInfo,
+        cluster: &Cluster,
         refresh: bool,
     ) -> Result<Vec<Route>, Problem> {
         let stored = match self.stored.clone().filter(|_| !refresh) {
@@ -64,7 +64,7 @@ impl Direct {
         servers.into_iter().map(route).collect()
     }
 
-    async fn read(&mut self, members: &Registry, cluster: &ClusterInfo) -> Result<Arc<Stored>, Problem> {
+    async fn read(&mut self, members: &Registry, cluster: &Cluster) -> Result<Arc<Stored>, Problem> {
         let name = cluster.spec.secret_ref.clone().unwrap_or_default().name;
         let secret = match members.0.hub.get(&SECRETS.path(NAMESPACE, &name)).await {
             Ok(secret) => secret,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::capacity::Strain;
 use super::timers::Marks;
-use crate::cluster::ClusterInfo;
+use crate::cluster::Cluster;
 use crate::relay;
 use crate::routes::{Body, BoxError};
 
@@ -57,7 +57,7 @@ impl Drop for Closing {
 }
 
 impl Link {
-    pub(super) fn new(cluster: &ClusterInfo) -> Arc<Self> {
+    pub(super) fn new(cluster: &Cluster) -> Arc<Self> {
         Arc::new(Self {
             name: cluster.name().to_owned(),
             uid: cluster.metadata.uid.clone(),

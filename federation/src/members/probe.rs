@@ -18,7 +18,7 @@ use super::timers::Marks;
 use super::{MemberCluster, Reach, Registry};
 use crate::addresses;
 use crate::client::{Client, api_client};
-use crate::cluster::{self, ClusterInfo, Mode};
+use crate::cluster::{self, Cluster, Mode};
 use crate::credentials::validity::Validity;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -122,7 +122,7 @@ impl Prober<'_> {
         }
     }
 
-    fn outlook(&self, cluster: &ClusterInfo) -> Option<Outlook> {
+    fn outlook(&self, cluster: &Cluster) -> Option<Outlook> {
         let now = self.members.0.hub.env().clock.wall();
         if cluster.spec.mode == Mode::Agent {
             return Some(expiry::of_agent(cluster.name(), Validity::of_agent(cluster)?, now));
@@ -134,7 +134,7 @@ impl Prober<'_> {
     }
 
     /// Opens the link if the member answers and is the right cluster.
-    async fn probe(&mut self, cluster: &ClusterInfo) -> Result<(), Problem> {
+    async fn probe(&mut self, cluster: &Cluster) -> Result<(), Problem> {
         let env = self.members.0.hub.env().clone();
         let refresh =
             self.link.take_reload() || self.probes_until_refresh == 0 || self.generation != cluster.metadata.generation;
@@ -214,7 +214,7 @@ impl Prober<'_> {
     }
 
     /// The API server turns an invalid certificate away before the tunnel, so that agent only seems to be silent.
-    fn no_agent(&self, cluster: &ClusterInfo) -> Problem {
+    fn no_agent(&self, cluster: &Cluster) -> Problem {
         let (name, now) = (cluster.name(), self.members.0.hub.env().clock.wall());
         let was_silent = self.health.is_silent || self.lost_before.is_some();
         if let Some(validity) = Validity::of_agent(cluster).filter(|it| !was_silent && !it.contains(now)) {

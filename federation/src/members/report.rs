@@ -18,7 +18,7 @@ use super::secret::{Origin, Stored};
 use super::timers::Silence;
 use super::withdrawal::Account;
 use crate::client::{Client, Error, Severity, condition, items, record_event, text};
-use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, ClusterInfo, DeletionPolicy};
+use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, Cluster, DeletionPolicy};
 use crate::credentials;
 
 const FIELD_MANAGER: &str = "federation-members";
@@ -123,7 +123,7 @@ pub(super) async fn run(members: &Registry, link: &Link, observed: &Mutex<Observ
 
 async fn write(
     hub: &Client,
-    cluster: &ClusterInfo,
+    cluster: &Cluster,
     written: &mut Value,
     verdict: &Verdict,
     capacity: Option<Value>,
@@ -212,7 +212,7 @@ fn news<'a>(previous: &Value, status: &'a Value) -> Vec<&'a Value> {
 }
 
 /// Setting the policy back to Orphan also releases a Cluster whose copies cannot be deleted.
-async fn keep_finalizer(hub: &Client, cluster: &ClusterInfo) -> Result<(), Error> {
+async fn keep_finalizer(hub: &Client, cluster: &Cluster) -> Result<(), Error> {
     let mut finalizers = cluster.metadata.finalizers.clone();
     match (cluster.spec.deletion_policy, finalizers.iter().any(|name| name == COPIES_FINALIZER)) {
         (DeletionPolicy::Delete, false) if !cluster.is_leaving() => finalizers.push(COPIES_FINALIZER.to_owned()),

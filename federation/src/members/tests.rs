@@ -8,6 +8,7 @@ use self::fake::{Fake, MEMBER, SECOND_SERVER};
 use super::secret::Origin;
 use super::*;
 use crate::credentials::validity::Validity;
+use crate::placement::fleet::{Candidate, Health};
 
 const DAY: i64 = 24 * 3600;
 
@@ -317,4 +318,24 @@ async fn the_hub_follows_the_member_to_its_other_servers_also_after_a_restart() 
     let (members, _second) = fake.lead().await;
     pass(3).await;
     assert!(members.get("eu").unwrap().is_reachable());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_whose_agent_never_connects_becomes_unreachable() {
+    let spec = json!({"mode": "Agent", "region": "west", "weight": 3, "encrypt": true});
+    let object = json!({"metadata": {"name": "eu", "uid": "1", "resourceVersion": "1"}, "spec": spec});
+    let list = json!({"metadata": {"uid": "hub", "resourceVersion": "1"}, "items": [object]});
+    let hub = crate::mock::server(move |_, _, _| (200, list.clone()));
+    let scope = Scope::root("test");
+    let members = crate::mock::members(&hub, &scope).await;
+
+    let cluster = members.get("eu").unwrap().cluster;
+    let candidate = Candidate::new(&cluster, Health::Reachable);
+    assert_eq!(cluster.spec.encrypt, Some(true));
+    assert_eq!((candidate.region.as_str(), candidate.ring_weight), ("west", 3));
+
+    let mut updates = members.subscribe();
+    let lost = updates.wait_for(|snapshot| snapshot["eu"].reach == Reach::Unreachable);
+    assert!(hub.env().clock.timeout(Duration::from_secs(300), lost).await.unwrap().is_ok());
+    scope.cancel();
 }

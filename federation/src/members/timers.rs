@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::health::Health;
 use super::report::Recorded;
 use super::{MemberCluster, Reach, Registry};
-use crate::cluster::ClusterInfo;
+use crate::cluster::Cluster;
 
 /// A silence is recorded in steps, until it is longer than the brake's window.
 const STEP_SECONDS: i64 = 5;
@@ -84,7 +84,7 @@ impl Registry {
     }
 
     /// When an earlier leader lost the member. Releases without `status.silence` have left only a wall time.
-    pub(super) fn lost_before(&self, cluster: &ClusterInfo, recorded: &Recorded) -> Option<i64> {
+    pub(super) fn lost_before(&self, cluster: &Cluster, recorded: &Recorded) -> Option<i64> {
         recorded.silence.map(|silence| silence.from).or_else(|| {
             let ready =
                 cluster.condition("Ready").filter(|it| matches!(&*it.reason, "Unreachable" | "AgentNotConnected"));

@@ -61,16 +61,6 @@ enum Owner {
 }
 
 impl Behaviour {
-    /// Why the fields do not decode.
-    pub(crate) fn validate(policy: &Value) -> Result<(), serde_json::Error> {
-        Self::deserialize(&policy["spec"]).map(drop)
-    }
-
-    /// A spec that does not decode makes its policy invalid, which then changes nothing.
-    pub(crate) fn of(policy: &Value) -> Self {
-        Self::deserialize(&policy["spec"]).unwrap_or_default()
-    }
-
     pub(crate) fn named_clusters(&self) -> impl Iterator<Item = &String> {
         self.image_registries
             .iter()

@@ -21,7 +21,7 @@ pub struct Note {
 }
 
 impl Note {
-    pub fn new(reason: &str, message: String) -> Self {
+    pub(crate) fn new(reason: &str, message: String) -> Self {
         Self { reason: reason.to_owned(), message }
     }
 }
@@ -46,17 +46,8 @@ enum Tier {
 
 /// The next decision. `previous` is empty but for its namespace the first time. `immovable` names the workloads that
 /// must stay with their volumes.
-pub fn decide(policy: &Policy, previous: &Decision, fleet: &Fleet, immovable: &[String]) -> (Decision, Vec<Note>) {
-    decide_in_groups(policy, &[], previous, fleet, immovable)
-}
-
-pub(super) fn decide_in_groups(
-    policy: &Policy,
-    groups: &[Selection],
-    previous: &Decision,
-    fleet: &Fleet,
-    immovable: &[String],
-) -> (Decision, Vec<Note>) {
+pub(crate) fn decide(policy: &Policy, previous: &Decision, fleet: &Fleet, immovable: &[String]) -> (Decision, Vec<Note>) {
+    let groups = &policy.behaviour.cluster_groups;
     let spec = &policy.spec;
     let mut next = Decision {
         placement: policy.name.clone(),
@@ -296,7 +287,7 @@ fn notes(spec: &Spec, previous: &Decision, fleet: &Fleet, chosen: &[&Candidate])
 }
 
 /// Why a cluster is not part of the decision, as the rest of a sentence that begins with its name.
-pub fn passed_over(spec: &Spec, decision: &Decision, cluster: &Candidate) -> String {
+pub(crate) fn passed_over(spec: &Spec, decision: &Decision, cluster: &Candidate) -> String {
     if let Some(reason) = spec.rejects(cluster) {
         reason
     } else if let Some(refusal) = spec.at_most_one.as_ref().and(cluster.fencing_refusal.as_ref()) {

@@ -52,7 +52,7 @@ pub struct Assignment {
 }
 
 /// The object name of a policy's decision for a namespace.
-pub fn name(policy: &PolicyName, namespace: &str) -> String {
+pub(crate) fn name(policy: &PolicyName, namespace: &str) -> String {
     let hash = stable_hash(&[&policy.namespace, &policy.name, namespace]) >> 32;
     let short: String = policy.name.chars().take(100).collect();
     let scope = if namespace.is_empty() { "cluster" } else { namespace };
@@ -60,25 +60,25 @@ pub fn name(policy: &PolicyName, namespace: &str) -> String {
 }
 
 impl Decision {
-    pub fn assigns(&self, cluster: &str) -> bool {
+    pub(crate) fn assigns(&self, cluster: &str) -> bool {
         // Deciding asks this of every cluster. The scan is for a list that a user has edited out of order.
         self.clusters.binary_search_by(|assignment| assignment.name.as_str().cmp(cluster)).is_ok()
             || self.clusters.iter().any(|assignment| assignment.name == cluster)
     }
 
     /// Every cluster that runs a workload of this decision, and so needs its other objects.
-    pub fn involved(&self) -> BTreeSet<&str> {
+    pub(crate) fn involved(&self) -> BTreeSet<&str> {
         self.clusters.iter().chain(self.pinned.values().flatten()).map(|assignment| assignment.name.as_str()).collect()
     }
 
     /// Records in `former` the clusters that `previous` involved and this decision does not.
-    pub fn succeed(&mut self, previous: &Self) {
+    pub(crate) fn succeed(&mut self, previous: &Self) {
         let involved = self.involved();
         let earlier = previous.former.iter().map(String::as_str).chain(previous.involved());
         self.former = earlier.filter(|name| !involved.contains(name)).map(str::to_owned).collect();
     }
 
-    pub fn retire(&self) -> Self {
+    pub(crate) fn retire(&self) -> Self {
         let (placement, namespace) = (self.placement.clone(), self.namespace.clone());
         let mut next = Self { placement, namespace, retired: true, reason: "Retired".to_owned(), ..Self::default() };
         next.succeed(self);

@@ -8,7 +8,7 @@ use super::stable_hash;
 
 /// The replicas of each cluster, in the order of `clusters`. They sum to less than `total` if the maximums do.
 /// `object` breaks ties, so that single replicas do not all go to the same cluster.
-pub fn divide(total: u32, clusters: &[Assignment], object: &str) -> Vec<u32> {
+pub(crate) fn divide(total: u32, clusters: &[Assignment], object: &str) -> Vec<u32> {
     let mut order: Vec<usize> = (0..clusters.len()).collect();
     order.sort_by_cached_key(|&i| (std::cmp::Reverse(clusters[i].weight), stable_hash(&[object, &clusters[i].name])));
     let mut shares = vec![0; clusters.len()];

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use super::ring::Ring;
 use super::{DRAIN_TAINT, PAUSE_TAINT};
-use crate::cluster::{ClusterInfo, Taint, TaintEffect};
+use crate::cluster::{Cluster, Taint, TaintEffect};
 
 /// How long a cluster must be reachable without a break before an automatic failback.
-pub const STABLE_AFTER: Duration = Duration::from_secs(300);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(300);
 /// Clusters lost within this time of each other count as lost together.
 const BRAKE_WINDOW: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     Reachable,
     /// Reachable for at least [`STABLE_AFTER`].
     Stable,
@@ -23,7 +23,7 @@ pub enum Health {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub region: String,
@@ -36,7 +36,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    pub(crate) fn of(cluster: &ClusterInfo, health: Health) -> Self {
+    pub(crate) fn new(cluster: &Cluster, health: Health) -> Self {
         let free = &cluster.status.free;
         let pause = || Taint { key: PAUSE_TAINT.to_owned(), value: String::new(), effect: TaintEffect::NoSchedule };
         Self {
@@ -46,12 +46,12 @@ impl Candidate {
             taints: cluster.spec.taints.iter().cloned().chain(cluster.spec.paused.then(pause)).collect(),
             ring_weight: cluster.spec.weight.unwrap_or(1),
             capacity: u32::try_from(free.milli_cpu().min(free.memory_bytes() >> 20).max(0)).unwrap_or(u32::MAX),
-            fencing_refusal: crate::fencing::refusal_of(cluster),
+            fencing_refusal: crate::fencing::refusal(cluster),
             health,
         }
     }
 
-    pub fn is_reachable(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         !matches!(self.health, Health::Lost(_))
     }
 
@@ -69,7 +69,7 @@ impl Candidate {
         self.taints.iter().any(|taint| taint.key == PAUSE_TAINT)
     }
 
-    pub fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.taints.iter().any(|taint| taint.key == DRAIN_TAINT)
     }
 }
@@ -83,7 +83,7 @@ pub(crate) enum Change {
 }
 
 #[derive(Debug, Default)]
-pub struct Fleet {
+pub(crate) struct Fleet {
     pub clusters: BTreeMap<String, Candidate>,
     /// See [`brakes`].
     pub braking: bool,
@@ -91,12 +91,12 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    pub fn new(clusters: Vec<Candidate>, braking: bool) -> Self {
+    pub(crate) fn new(clusters: Vec<Candidate>, braking: bool) -> Self {
         let clusters = clusters.into_iter().map(|cluster| (cluster.name.clone(), cluster)).collect();
         Self { clusters, braking, ring: OnceLock::new() }
     }
 
-    pub fn ring(&self) -> &Ring {
+    pub(crate) fn ring(&self) -> &Ring {
         self.ring.get_or_init(|| {
             let members = self.clusters.values().map(|cluster| (cluster.name.as_str(), cluster.ring_weight));
             Ring::new(&members.collect::<Vec<_>>())
@@ -111,7 +111,7 @@ impl Fleet {
     }
 
     /// Takes over a newer view, and says whether a stored decision could change. Free capacity moves none.
-    pub fn update(&mut self, next: Self) -> bool {
+    pub(crate) fn update(&mut self, next: Self) -> bool {
         let unchanged = self.braking == next.braking
             && self.clusters.len() == next.clusters.len()
             && self.changed(&next).next().is_none();
@@ -127,7 +127,7 @@ impl Fleet {
 
 /// Whether so many clusters were lost together that the fault is more likely the hub's own network: at least two, and
 /// more than a third of all. `lost_for` has one entry for each cluster that is still unreachable.
-pub fn brakes(lost_for: &[Duration], total: usize) -> bool {
+pub(crate) fn brakes(lost_for: &[Duration], total: usize) -> bool {
     let mut sorted = lost_for.to_vec();
     sorted.sort_unstable();
     sorted.iter().enumerate().any(|(index, first)| {

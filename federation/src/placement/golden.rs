@@ -3,7 +3,6 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::behaviour::Behaviour;
 use super::policy::Policy;
 use super::record::Record;
 use super::registry;
@@ -36,10 +35,10 @@ fn a_stored_decision_is_read_and_written_unchanged() {
 fn a_stored_placement_keeps_its_meaning() {
     let stored: Value = serde_saphyr::from_str(include_str!("golden/placement-level-9.yaml")).unwrap();
     assert_declared(&stored["spec"], include_str!("../../crds/placement.yaml"));
-    assert_eq!(Policy::parse(&stored).invalid, None);
+    let Policy { spec, behaviour, invalid, .. } = Policy::parse(&stored);
+    assert_eq!(invalid, None);
 
-    let behaviour = Behaviour::of(&stored);
-    assert!(behaviour.reuses_claims(&Policy::parse(&stored).spec) && behaviour.places_by_fit());
+    assert!(behaviour.reuses_claims(&spec) && behaviour.places_by_fit());
     assert!(behaviour.health_check_exprs[0].is_for("example.com", "Stream"));
     assert_eq!(behaviour.named_clusters().collect::<Vec<_>>(), ["us", "eu"]);
 

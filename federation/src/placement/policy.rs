@@ -8,6 +8,7 @@ use quorate_api::selector::{LabelSelector, Labels};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::behaviour::Behaviour;
 use super::fleet::Candidate;
 use super::{CLUSTER_PLACEMENTS, DRAIN_TAINT, PAUSE_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
 use crate::client::{Resource, text};
@@ -24,7 +25,7 @@ pub struct PolicyName {
 }
 
 impl PolicyName {
-    pub fn resource(&self) -> Resource {
+    pub(crate) fn resource(&self) -> Resource {
         if self.namespace.is_empty() { CLUSTER_PLACEMENTS } else { PLACEMENTS }
     }
 }
@@ -42,14 +43,16 @@ pub struct Policy {
     pub generation: i64,
     pub created: String,
     pub rebalance: String,
-    pub spec: Spec,
+    pub(crate) spec: Spec,
+    /// Shared, because it still applies to the copies that a deleted policy leaves.
+    pub(crate) behaviour: Arc<Behaviour>,
     /// Why the spec cannot be used. The copies of an invalid policy stay as they are.
     pub invalid: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Spec {
+pub(crate) struct Spec {
     pub priority: i32,
     pub namespaces: Option<Selection>,
     /// Empty means everything in the namespace.
@@ -69,7 +72,7 @@ pub struct Spec {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub enum Strategy {
+pub(crate) enum Strategy {
     #[default]
     Duplicate,
     Divide,
@@ -78,13 +81,13 @@ pub enum Strategy {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Divide {
+pub(crate) struct Divide {
     pub by: DivideBy,
     pub clusters: Vec<Share>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub enum DivideBy {
+pub(crate) enum DivideBy {
     #[default]
     Weight,
     FreeCapacity,
@@ -93,7 +96,7 @@ pub enum DivideBy {
 /// The name "*" stands for every cluster that is not listed.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Share {
+pub(crate) struct Share {
     pub name: String,
     pub weight: Option<u32>,
     pub min_replicas: u32,
@@ -102,13 +105,13 @@ pub struct Share {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Failover {
+pub(crate) struct Failover {
     pub after: Option<Period>,
     pub failback: Failback,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub enum Failback {
+pub(crate) enum Failback {
     #[default]
     Manual,
     Automatic,
@@ -116,13 +119,13 @@ pub enum Failback {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct AtMostOne {
+pub(crate) struct AtMostOne {
     pub lease_seconds: u32,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Period(pub Duration);
+pub(crate) struct Period(pub Duration);
 
 impl TryFrom<String> for Period {
     type Error = String;
@@ -136,7 +139,7 @@ impl TryFrom<String> for Period {
 
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(try_from = "Value")]
-pub struct Selector(LabelSelector);
+pub(crate) struct Selector(LabelSelector);
 
 impl TryFrom<Value> for Selector {
     type Error = String;
@@ -149,13 +152,13 @@ impl TryFrom<Value> for Selector {
 /// Clusters or namespaces. Both parts must match; an absent part matches all.
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct Selection {
+pub(crate) struct Selection {
     pub names: Vec<String>,
     pub selector: Option<Selector>,
 }
 
 impl Selection {
-    pub fn matches(&self, name: &str, labels: &impl Labels) -> bool {
+    pub(crate) fn matches(&self, name: &str, labels: &impl Labels) -> bool {
         (self.names.is_empty() || self.names.iter().any(|listed| listed == name))
             && self.selector.as_ref().is_none_or(|selector| selector.0.matches(labels))
     }
@@ -164,7 +167,7 @@ impl Selection {
 /// Objects. An absent part matches all.
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Filter {
+pub(crate) struct Filter {
     pub api_group: Option<String>,
     pub kind: Option<String>,
     pub name: Option<String>,
@@ -172,7 +175,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub fn matches(&self, object: &Value) -> bool {
+    pub(crate) fn matches(&self, object: &Value) -> bool {
         let group = text(object, "/apiVersion").split_once('/').map_or("", |(group, _)| group);
         self.api_group.as_ref().is_none_or(|wanted| wanted == group)
             && self.kind.as_ref().is_none_or(|wanted| object["kind"] == *wanted)
@@ -181,13 +184,13 @@ impl Filter {
     }
 }
 
-pub fn labels(object: &Value) -> serde_json::Map<String, Value> {
+pub(crate) fn labels(object: &Value) -> serde_json::Map<String, Value> {
     object["metadata"]["labels"].as_object().cloned().unwrap_or_default()
 }
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct Override {
+pub(crate) struct Override {
     pub clusters: Selection,
     pub target: Filter,
     /// Container name to image; "*" stands for every container.
@@ -199,7 +202,7 @@ pub struct Override {
 /// An absent value or effect matches all.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Toleration {
+pub(crate) struct Toleration {
     pub key: String,
     pub value: Option<String>,
     pub effect: Option<TaintEffect>,
@@ -209,15 +212,18 @@ impl Policy {
     pub fn parse(object: &Value) -> Self {
         let (namespace, name) = crate::watcher::key(object);
         let meta = Meta::of(object);
+        let behaviour = Behaviour::deserialize(&object["spec"]);
+        let invalid_spec = |error: &serde_json::Error| format!("{error}; correct the spec");
         let parsed = if let Err(error) = &meta {
             Err(error.to_string())
         } else if is_system_namespace(&namespace) {
             Err(format!("{namespace} is a system namespace, which is never copied; use another namespace"))
+        } else if let Err(error) = Option::<Period>::deserialize(&object["spec"]["moveTimeout"]) {
+            Err(invalid_spec(&error))
+        } else if let Err(error) = &behaviour {
+            Err(invalid_spec(error))
         } else {
-            Option::<Period>::deserialize(&object["spec"]["moveTimeout"])
-                .and(super::behaviour::Behaviour::validate(object))
-                .and_then(|()| Spec::deserialize(&object["spec"]))
-                .map_err(|error| format!("{error}; correct the spec"))
+            Spec::deserialize(&object["spec"]).map_err(|error| invalid_spec(&error))
         };
         let meta = meta.unwrap_or_default();
         Self {
@@ -228,11 +234,12 @@ impl Policy {
             created: meta.creation_timestamp,
             invalid: parsed.as_ref().err().cloned(),
             spec: parsed.unwrap_or_default(),
+            behaviour: Arc::new(behaviour.unwrap_or_default()),
         }
     }
 
     /// Whether the policy places objects of this Namespace. `None` stands for the cluster-scoped objects.
-    pub fn covers(&self, namespace: Option<&Value>) -> bool {
+    pub(crate) fn covers(&self, namespace: Option<&Value>) -> bool {
         let Some(namespace) = namespace else { return !self.spec.cluster_resources.is_empty() };
         let name = text(namespace, "/metadata/name");
         match &self.spec.namespaces {
@@ -242,7 +249,7 @@ impl Policy {
     }
 
     /// Whether the policy claims an object of a namespace that it covers.
-    pub fn claims(&self, object: &Value) -> bool {
+    pub(crate) fn claims(&self, object: &Value) -> bool {
         let namespaced = !text(object, "/metadata/namespace").is_empty();
         let filters = if namespaced { &self.spec.resources } else { &self.spec.cluster_resources };
         self.invalid.is_some()
@@ -252,14 +259,14 @@ impl Policy {
 
     /// Of several policies that claim an object, the smallest value wins. `decided` is when the policy first decided on
     /// the namespace, which orders policies created within one second.
-    pub fn precedence(&self, decided: Option<i64>) -> (i64, String, i64, PolicyName) {
+    pub(crate) fn precedence(&self, decided: Option<i64>) -> (i64, String, i64, PolicyName) {
         (-i64::from(self.spec.priority), self.created.clone(), decided.unwrap_or(i64::MAX), self.name.clone())
     }
 }
 
 impl Spec {
     /// How long a cluster may be unreachable before its share moves; `None` if it never moves.
-    pub fn failover_after(&self) -> Option<Duration> {
+    pub(crate) fn failover_after(&self) -> Option<Duration> {
         const DEFAULT: Duration = Duration::from_secs(30);
         let lease = self.at_most_one.as_ref().map(|fenced| Duration::from_secs(fenced.lease_seconds.into()));
         match &self.failover {
@@ -269,7 +276,7 @@ impl Spec {
     }
 
     /// How many clusters a namespace gets; `None` for all that qualify.
-    pub fn count(&self) -> Option<usize> {
+    pub(crate) fn count(&self) -> Option<usize> {
         match (&self.at_most_one, self.strategy) {
             (Some(_), _) => Some(1),
             (None, Strategy::Hashed) => self.cluster_count.or(Some(self.min_regions.max(1))),
@@ -278,18 +285,18 @@ impl Spec {
     }
 
     /// The cluster's entry in `divide.clusters`; `None` if the list leaves it out.
-    pub fn share(&self, cluster: &str) -> Option<Share> {
+    pub(crate) fn share(&self, cluster: &str) -> Option<Share> {
         let named = |name: &str| self.divide.clusters.iter().find(|share| share.name == name);
         if self.divide.clusters.is_empty() { Some(Share::default()) } else { named(cluster).or(named("*")).cloned() }
     }
 
     /// Every cluster name that the spec mentions.
-    pub fn named_clusters(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn named_clusters(&self) -> impl Iterator<Item = &String> {
         let shares = self.divide.clusters.iter().map(|share| &share.name).filter(|name| *name != "*");
         self.clusters.names.iter().chain(shares).chain(self.overrides.iter().flat_map(|rule| &rule.clusters.names))
     }
 
-    pub fn untolerated<'a>(&self, cluster: &'a Candidate, effect: TaintEffect) -> Option<&'a Taint> {
+    pub(crate) fn untolerated<'a>(&self, cluster: &'a Candidate, effect: TaintEffect) -> Option<&'a Taint> {
         let mut taints = cluster.taints.iter();
         taints.find(|taint| taint.effect == effect && (taint.key == DRAIN_TAINT || !self.tolerates(taint)))
     }
@@ -321,7 +328,7 @@ impl Spec {
     }
 
     /// Why the cluster may not hold this policy's objects, whatever its health.
-    pub fn rejects(&self, cluster: &Candidate) -> Option<String> {
+    pub(crate) fn rejects(&self, cluster: &Candidate) -> Option<String> {
         if let Some(reason) = self.excludes(cluster) {
             return Some(reason.to_owned());
         }

@@ -6,7 +6,7 @@ use std::ops::{Deref, Not};
 use serde::{Deserialize, Serialize};
 
 use super::behaviour::Behaviour;
-use super::decide::{Note, decide_in_groups, pinned_note};
+use super::decide::{Note, decide, pinned_note};
 use super::decision::{Assignment, Decision};
 use super::fleet::Fleet;
 use super::groups::{self, Overflow};
@@ -164,13 +164,7 @@ impl Record {
     }
 
     /// The next record under a valid policy. The caller sets `owners`, `orphan` and `moving`.
-    pub(crate) fn advance(
-        &self,
-        policy: &Policy,
-        behaviour: &Behaviour,
-        fleet: &Fleet,
-        objects: &[Stateful],
-    ) -> (Self, Vec<Note>) {
+    pub(crate) fn advance(&self, policy: &Policy, fleet: &Fleet, objects: &[Stateful]) -> (Self, Vec<Note>) {
         let (mut inherited, mut immovable) = (self.decision.clone(), Vec::new());
         // An earlier release pinned these in spite of moveClaims, and an upgrade must not set them moving.
         let keeps_old_pins = !self.awaits_move_claims && self.rebalance == policy.rebalance;
@@ -189,8 +183,7 @@ impl Record {
             }
             immovable.push(stateful.object.clone());
         }
-        let (mut decision, mut notes) =
-            decide_in_groups(policy, &behaviour.cluster_groups, &inherited, fleet, &immovable);
+        let (mut decision, mut notes) = decide(policy, &inherited, fleet, &immovable);
         if decision.divided {
             pin_followers(policy, objects, &mut decision, &mut notes);
         }
@@ -201,7 +194,7 @@ impl Record {
         let overflow = if notes.iter().any(|note| note.reason == "NoCluster") {
             self.overflow.clone()
         } else {
-            groups::overflow(&policy.spec, &behaviour.cluster_groups, fleet, &decision.clusters)
+            groups::overflow(&policy.spec, &policy.behaviour.cluster_groups, fleet, &decision.clusters)
         };
         let mut diverted = self.diverted.clone();
         diverted.retain(|_, diversion| decision.divided && decision.assigns(&diversion.to));
@@ -211,7 +204,7 @@ impl Record {
             awaits_move_claims: (!policy.spec.move_claims || only_holds) && !decision.pinned.is_empty(),
             stateful: objects.iter().filter(|it| !it.is_presumed).map(|it| it.object.clone()).collect(),
             ordinal_blocks: self.ordinal_blocks.clone(),
-            limits: self.kept_limits(&decision, behaviour),
+            limits: self.kept_limits(&decision, &policy.behaviour),
             decision,
             ..Self::default()
         };
@@ -286,15 +279,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::ClusterInfo;
+    use crate::cluster::Cluster;
     use crate::placement::fleet::{Candidate, Health};
 
     #[test]
     fn an_upgrade_does_not_move_what_an_earlier_release_pinned_in_spite_of_move_claims() {
-        let candidate = |name: &str| Candidate {
-            name: name.to_owned(),
-            ..Candidate::of(&ClusterInfo::default(), Health::Reachable)
-        };
+        let candidate =
+            |name: &str| Candidate { name: name.to_owned(), ..Candidate::new(&Cluster::default(), Health::Reachable) };
         let fleet = Fleet::new(vec![candidate("eu"), candidate("us")], false);
         let spec = json!({"clusters": {"names": ["us"]}, "moveClaims": true});
         let mut policy = Policy::parse(&json!({"metadata": {"namespace": "shop", "name": "shop"}, "spec": spec}));
@@ -306,7 +297,7 @@ mod tests {
         let mut record = Record::deserialize(&stored).unwrap();
         for (request, home) in [("", "eu"), ("", "eu"), ("now", "us")] {
             policy.rebalance = request.to_owned();
-            record = record.advance(&policy, &Behaviour::default(), &fleet, &objects).0;
+            record = record.advance(&policy, &fleet, &objects).0;
             assert_eq!(record.home("statefulset.apps/db").unwrap()[0].name, home);
         }
     }

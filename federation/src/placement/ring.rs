@@ -36,7 +36,7 @@ impl Hasher for Position {
 }
 
 #[derive(Debug)]
-pub struct Ring {
+pub(crate) struct Ring {
     clusters: Vec<String>,
     lookup: HashRing<Point, BuildHasherDefault<Position>>,
     /// The same points in order. The crate's own walk returns points, not distinct clusters.
@@ -45,7 +45,7 @@ pub struct Ring {
 
 impl Ring {
     /// From names and weights.
-    pub fn new(members: &[(&str, u32)]) -> Self {
+    pub(crate) fn new(members: &[(&str, u32)]) -> Self {
         let mut points = Vec::new();
         for (cluster, (name, weight)) in members.iter().enumerate() {
             let (seed, count) = (stable_hash(&[name]), u64::from((*weight).clamp(1, WEIGHT_MAX)) * POINTS_PER_WEIGHT);
@@ -59,7 +59,7 @@ impl Ring {
     }
 
     /// Every cluster once, in the order in which a walk from the key's position meets them.
-    pub fn walk(&self, key: &str) -> Vec<&str> {
+    pub(crate) fn walk(&self, key: &str) -> Vec<&str> {
         let Some(first) = self.lookup.get(&stable_hash(&[key])) else { return Vec::new() };
         let (before, after) = self.points.split_at(self.points.partition_point(|point| point < first));
         let mut seen = vec![false; self.clusters.len()];

@@ -1,6 +1,5 @@
 //! Says where an object is and why, from what the hub stores. Behind `quorate federation explain`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_api::resource::table;
@@ -12,11 +11,9 @@ use super::report::{Report, Row, State};
 use super::template::Template;
 use super::worker::scale_target;
 use crate::client::{Client, Error};
-use crate::cluster::{CLUSTERS, ClusterInfo};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{explain, find_kind};
+use crate::cluster::{CLUSTERS, Cluster};
 use crate::placement::DECISIONS;
-use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
+use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::passed_over;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Health};
@@ -33,7 +30,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub async fn read_all(hub: &Client) -> Result<Vec<Self>, Error> {
+    pub async fn list(hub: &Client) -> Result<Vec<Self>, Error> {
         let objects = hub.list(&DECISIONS, "", "").await?.items;
         Ok(objects.iter().filter_map(|object| crate::object::whole(object).ok()).collect())
     }
@@ -69,16 +66,15 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
         (ObjectKey::new(&kind.id, if kind.namespaced { namespace } else { "" }, name), Arc::new(kind))
     });
     let namespace = object.as_ref().map_or(namespace, |(key, _)| &key.namespace);
-    let (mut units, mut behaviours) = (Vec::new(), BTreeMap::new());
-    for stored in Stored::read_all(hub).await?.into_iter().filter(|stored| stored.spec.namespace == namespace) {
+    let mut units = Vec::new();
+    for stored in Stored::list(hub).await?.into_iter().filter(|stored| stored.spec.namespace == namespace) {
         let name = &stored.spec.placement;
         let policy = hub.get(&name.resource().path(&name.namespace, &name.name)).await?;
-        behaviours.insert(name.clone(), policy.as_ref().map(Behaviour::of).unwrap_or_default());
         units.push((policy.filter(|_| !stored.spec.retired).map(|policy| Policy::parse(&policy)), stored));
     }
     units.sort_by_key(|(policy, stored)| policy.as_ref().map(|policy| policy.precedence(Some(stored.spec.since))));
     let clusters = hub.list(&CLUSTERS, "", "").await?.items;
-    let clusters: Vec<ClusterInfo> = clusters.iter().filter_map(|cluster| crate::object::whole(cluster).ok()).collect();
+    let clusters: Vec<Cluster> = clusters.iter().filter_map(|cluster| crate::object::whole(cluster).ok()).collect();
     let Some((key, kind)) = &object else {
         let sections = units.iter().map(|(policy, stored)| of_namespace(policy.as_ref(), stored, &clusters));
         return Ok(sections.collect());
@@ -87,16 +83,12 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
     let template = found.as_ref().and_then(|found| Template::new(kind, found));
     let claim = template.as_ref().and_then(|template| {
         units.iter().find_map(|(policy, stored)| {
-            Some((
-                template,
-                policy.as_ref().filter(|policy| claims(policy, &behaviours[&policy.name], template))?,
-                stored,
-            ))
+            Some((template, policy.as_ref().filter(|policy| claims(policy, template))?, stored))
         })
     });
     if let Some((template, policy, stored)) = claim
         && stored.spec.divided
-        && behaviours[&policy.name].autoscales_on_hub()
+        && policy.behaviour.autoscales_on_hub()
         && let Some(target) = scaled_template(hub, template).await?
     {
         let heading = format!("{key} is not copied: it runs on the hub, and scales {target} in all clusters");
@@ -106,7 +98,7 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
         Some((template, policy, stored)) => {
             let object = hub.get(&DECISIONS.path("", &stored.metadata.name)).await?.unwrap_or_default();
             let record = Record { decision: stored.spec.clone(), ..crate::object::spec(&object).unwrap_or_default() };
-            of_object(template, policy, stored, &record, &behaviours[&policy.name])
+            of_object(template, policy, stored, &record)
         }
         None => {
             let why = match (&found, &template) {
@@ -128,12 +120,12 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
     Ok(vec![section])
 }
 
-fn claims(policy: &Policy, behaviour: &Behaviour, template: &Template) -> bool {
-    if RELEASE_SCOPES.contains(&&*template.key.namespace) && behaviour.allow_cluster_objects {
+fn claims(policy: &Policy, template: &Template) -> bool {
+    if RELEASE_SCOPES.contains(&&*template.key.namespace) && policy.behaviour.allow_cluster_objects {
         let own = &policy.name.namespace;
         return template.release_namespace().is_some_and(|namespace| own.is_empty() || own == namespace);
     }
-    policy.claims(&template.body) && behaviour.copies(&template.body)
+    policy.claims(&template.body) && policy.behaviour.copies(&template.body)
 }
 
 /// The target of an autoscaler, if it is on the hub.
@@ -166,7 +158,7 @@ fn section(subject: &str, policy: &Policy, stored: &Stored) -> Section {
     }
 }
 
-fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[ClusterInfo]) -> Section {
+fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[Cluster]) -> Section {
     let Decision { namespace, placement, .. } = &stored.spec;
     let rows = stored.status.clusters.iter().map(|row| cells(row, "")).collect();
     let Some(policy) = policy else {
@@ -181,10 +173,10 @@ fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[ClusterInf
     section
 }
 
-fn of_object(template: &Template, policy: &Policy, stored: &Stored, record: &Record, behaviour: &Behaviour) -> Section {
+fn of_object(template: &Template, policy: &Policy, stored: &Stored, record: &Record) -> Section {
     let (object, decision, report) = (template.key.to_string(), &stored.spec, &stored.status);
     let mut section = section(&object, policy, stored);
-    for (cluster, replicas) in super::shares::of(template, record, behaviour) {
+    for (cluster, replicas) in super::shares::of(template, record, &policy.behaviour) {
         let assignment = decision.clusters.iter().find(|assignment| assignment.name == cluster);
         let details = match assignment {
             _ if decision.pinned.contains_key(&object) => "pinned to its volumes".to_owned(),
@@ -217,11 +209,11 @@ fn of_object(template: &Template, policy: &Policy, stored: &Stored, record: &Rec
     section
 }
 
-fn add_unused(section: &mut Section, policy: &Policy, stored: &Stored, clusters: &[ClusterInfo]) {
+fn add_unused(section: &mut Section, policy: &Policy, stored: &Stored, clusters: &[Cluster]) {
     for cluster in clusters {
         if !section.rows.iter().any(|row| row[0] == cluster.name()) {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-            let candidate = Candidate::of(cluster, if is_ready { Health::Reachable } else { Health::Lost(None) });
+            let candidate = Candidate::new(cluster, if is_ready { Health::Reachable } else { Health::Lost(None) });
             let mut why = passed_over(&policy.spec, &stored.spec, &candidate);
             if is_ready && cluster.lacks_ready_nodes() {
                 why.push_str("; it has no ready node");

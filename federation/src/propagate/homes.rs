@@ -14,7 +14,6 @@ use super::kinds::ObjectKey;
 use super::link::Lookup;
 use super::template::Template;
 use super::usage;
-use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{Assignment, Decision};
 use crate::placement::fleet::Candidate;
@@ -41,7 +40,6 @@ pub(super) struct Site {
 /// One policy in one namespace.
 pub(super) struct Situation<'a> {
     pub policy: &'a Policy,
-    pub behaviour: &'a Behaviour,
     pub previous: &'a Record,
     /// The next record, as it would be without this review.
     pub next: &'a Record,
@@ -50,8 +48,6 @@ pub(super) struct Situation<'a> {
     pub sites: &'a BTreeMap<String, Site>,
     /// Under `adopt`, the members that are only searched for data.
     pub unselected: &'a BTreeMap<String, Site>,
-    /// Users can set `reuseClaims`, and every leader honours [`Record::outdated`].
-    pub is_upgraded: bool,
 }
 
 #[derive(Debug, Default)]
@@ -362,7 +358,7 @@ impl Situation<'_> {
     }
 
     fn runs_everywhere(&self, template: &Template) -> bool {
-        &*template.kind.id == "daemonset.apps" || self.behaviour.runs_in_each_cluster(&template.body)
+        &*template.kind.id == "daemonset.apps" || self.policy.behaviour.runs_in_each_cluster(&template.body)
     }
 
     /// A home that is a part of the clusters has no maximum, since no other cluster can take the replicas beyond it.

@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::client::{Resource, text};
 use crate::object;
 
-pub const NAMESPACE: &str = "namespace";
-pub const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
+pub(crate) const NAMESPACE: &str = "namespace";
+pub(crate) const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
 pub(super) const STATEFUL_SET: &str = "statefulset.apps";
 pub(super) const SERVICE: &str = "service";
 pub(super) const CLAIM: &str = "persistentvolumeclaim";
@@ -24,7 +24,7 @@ pub(super) const QUOTA: &str = "resourcequota";
 pub(super) const AUTOSCALER: &str = "horizontalpodautoscaler.autoscaling";
 pub(super) const MUTATING_WEBHOOKS: &str = "mutatingwebhookconfiguration.admissionregistration.k8s.io";
 pub(super) const VALIDATING_WEBHOOKS: &str = "validatingwebhookconfiguration.admissionregistration.k8s.io";
-pub const DEFINITIONS: Resource =
+pub(crate) const DEFINITIONS: Resource =
     Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition");
 
 /// Built-in kinds that describe one cluster's machines, allocations or history, or that not every cluster serves.
@@ -115,7 +115,7 @@ impl Definition {
     }
 }
 
-pub fn id(api_version: &str, kind: &str) -> Arc<str> {
+pub(crate) fn id(api_version: &str, kind: &str) -> Arc<str> {
     let kind = kind.to_lowercase();
     api_version.split_once('/').map_or(kind.as_str().into(), |(group, _)| format!("{kind}.{group}").into())
 }
@@ -126,7 +126,7 @@ fn resource(group: &str, version: &str, plural: &str, kind: &str) -> Resource {
 }
 
 impl Kind {
-    pub fn built_in() -> Vec<Self> {
+    pub(crate) fn built_in() -> Vec<Self> {
         let rows = table().rows().iter().filter(|row| !row.legacy && row.stores() && row.allows(Verb::Watch));
         rows.filter(|row| !NEVER_COPIED.contains(&row.kind.as_str()))
             .map(|row| {
@@ -147,7 +147,7 @@ impl Kind {
     }
 
     /// The kind of an established CustomResourceDefinition, unless it is part of the federation itself.
-    pub fn custom(definition: &Value) -> Option<Self> {
+    pub(crate) fn custom(definition: &Value) -> Option<Self> {
         let Definition { group, scope, names, versions } = object::spec(definition).ok()?;
         let is_export = group == "multicluster.x-k8s.io" && names.kind == "ServiceExport";
         if is_federation_group(&group) && !is_export || !object::has_condition(definition, "Established").ok()? {
@@ -185,12 +185,12 @@ impl Kind {
         })
     }
 
-    pub fn path(&self, key: &ObjectKey) -> String {
+    pub(crate) fn path(&self, key: &ObjectKey) -> String {
         self.resource.path(if self.namespaced { &key.namespace } else { "" }, &key.name)
     }
 }
 
-pub fn is_federation_group(group: &str) -> bool {
+pub(crate) fn is_federation_group(group: &str) -> bool {
     group == crate::cluster::GROUP || group == "multicluster.x-k8s.io"
 }
 
@@ -209,7 +209,7 @@ pub(super) fn is_webhook_configuration(kind: &str) -> bool {
 }
 
 /// The JSON pointer of the pod spec, for the built-in kinds that run pods.
-pub fn pod_spec(kind: &str) -> Option<&'static str> {
+pub(crate) fn pod_spec(kind: &str) -> Option<&'static str> {
     match kind {
         "pod" => Some("/spec"),
         "cronjob.batch" => Some("/spec/jobTemplate/spec/template/spec"),
@@ -225,7 +225,7 @@ pub fn pod_spec(kind: &str) -> Option<&'static str> {
 
 /// Keys sort in the order in which copies are best created. A Namespace counts as the first object in itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ObjectKey {
+pub(crate) struct ObjectKey {
     pub namespace: Arc<str>,
     rank: u8,
     pub kind: Arc<str>,
@@ -233,7 +233,7 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
-    pub fn new(kind: &Arc<str>, namespace: &str, name: &str) -> Self {
+    pub(crate) fn new(kind: &Arc<str>, namespace: &str, name: &str) -> Self {
         let (namespace, rank) = match &**kind {
             NAMESPACE => (name, 0),
             DEFINITION => (namespace, 0),
@@ -242,16 +242,16 @@ impl ObjectKey {
         Self { namespace: namespace.into(), rank, kind: Arc::clone(kind), name: name.into() }
     }
 
-    pub fn of(kind: &Arc<str>, object: &Value) -> Self {
+    pub(crate) fn of(kind: &Arc<str>, object: &Value) -> Self {
         let field = |name: &str| object["metadata"][name].as_str().unwrap_or_default();
         Self::new(kind, field("namespace"), field("name"))
     }
 
-    pub fn of_namespace(name: &str) -> Self {
+    pub(crate) fn of_namespace(name: &str) -> Self {
         Self::new(&NAMESPACE.into(), "", name)
     }
 
-    pub fn is_namespace(&self) -> bool {
+    pub(crate) fn is_namespace(&self) -> bool {
         &*self.kind == NAMESPACE
     }
 
@@ -267,7 +267,7 @@ impl std::fmt::Display for ObjectKey {
 }
 
 /// The entries of one namespace.
-pub fn within<'a, T>(
+pub(crate) fn within<'a, T>(
     map: &'a BTreeMap<ObjectKey, T>,
     namespace: &str,
 ) -> impl Iterator<Item = (&'a ObjectKey, &'a T)> + use<'a, T> {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::homes::{self, Review, Site, Situation};
 use super::template::Template;
-use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, unknown_clusters};
 use crate::placement::fleet::Fleet;
 use crate::placement::policy::Policy;
@@ -18,7 +17,6 @@ const HELD_NOTES_MAX: usize = 8;
 
 pub(super) struct Inputs<'a> {
     pub policy: &'a Policy,
-    pub behaviour: &'a Behaviour,
     pub previous: &'a Record,
     /// The stored decisions of all policies in the namespace.
     pub records: Vec<&'a Record>,
@@ -30,8 +28,6 @@ pub(super) struct Inputs<'a> {
     pub templates: &'a [Arc<Template>],
     /// Every member that may have their data.
     pub sites: BTreeMap<String, Site>,
-    /// Every leader of the hub knows the fields of this release.
-    pub is_upgraded: bool,
 }
 
 pub(super) struct Outcome {
@@ -43,7 +39,7 @@ pub(super) struct Outcome {
 
 impl Inputs<'_> {
     pub(super) fn decide(mut self) -> Outcome {
-        let Self { policy, behaviour, previous, templates, is_upgraded, .. } = self;
+        let Self { policy, previous, templates, .. } = self;
         let (next, notes) = self.advance();
         if templates.is_empty() {
             return Outcome { record: next, notes, review: Review::default(), warnings: Vec::new() };
@@ -61,16 +57,8 @@ impl Inputs<'_> {
             site.is_adoptable || known.contains(name.as_str())
         });
 
-        let situation = Situation {
-            policy,
-            behaviour,
-            previous,
-            next: &next,
-            records: &self.records,
-            sites: &sites,
-            unselected: &unselected,
-            is_upgraded,
-        };
+        let situation =
+            Situation { policy, previous, next: &next, records: &self.records, sites: &sites, unselected: &unselected };
         let mut review = situation.review(templates.to_vec(), &mut self.stateful);
         let (mut record, mut notes) = self.advance();
         situation.record_outdated(templates, &mut record);
@@ -84,11 +72,11 @@ impl Inputs<'_> {
 
     /// If no cluster has nodes, the copies wait for them in the members.
     fn advance(&self) -> (Record, Vec<Note>) {
-        let advance = |fleet| self.previous.advance(self.policy, self.behaviour, fleet, &self.stateful);
+        let advance = |fleet| self.previous.advance(self.policy, fleet, &self.stateful);
         let serving = self.serving.map(advance).filter(|(_, notes)| notes.iter().all(|it| it.reason != "NoCluster"));
         let (record, mut notes) = serving.unwrap_or_else(|| advance(self.fleet));
 
-        notes.extend(unknown_clusters(self.behaviour.named_clusters(), self.fleet));
+        notes.extend(unknown_clusters(self.policy.behaviour.named_clusters(), self.fleet));
         (record, notes)
     }
 }

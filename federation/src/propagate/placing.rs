@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::render::{Adaptation, Rendered, Target};
 use super::template::Template;
-use crate::placement::behaviour::Behaviour;
 use crate::placement::health_rule;
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
@@ -13,7 +12,6 @@ use crate::placement::record::Record;
 pub(super) struct Inputs<'a> {
     pub template: &'a Arc<Template>,
     pub policy: &'a Policy,
-    pub behaviour: &'a Behaviour,
     pub record: &'a Record,
     pub decision: &'a Arc<str>,
     pub is_moving: bool,
@@ -33,7 +31,8 @@ pub(super) struct Destination<'a> {
 
 impl Inputs<'_> {
     pub(super) fn targets(&self, destinations: Vec<Destination<'_>>) -> BTreeMap<String, Target> {
-        let Self { template, policy, behaviour, record, .. } = *self;
+        let Self { template, policy, record, .. } = *self;
+        let behaviour = &policy.behaviour;
         let resource = &template.kind.resource;
         let health_rule = health_rule::find(&behaviour.health_check_exprs, resource.group(), &resource.kind);
         let rules = policy.spec.overrides.iter().enumerate();

@@ -51,8 +51,7 @@ use super::webhook::Skipped;
 use super::{Dirty, Hub, restore};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error};
-use crate::config::Config;
-use crate::fetch::{self, FetchAs};
+use crate::fetch::Fetch;
 use crate::members::Registry;
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
@@ -117,8 +116,6 @@ struct Inputs {
     fleets: Fleets,
     units: Units,
     index: Index,
-    /// See [`Config::is_upgraded`].
-    is_upgraded: bool,
 }
 
 /// What the planning of one object has found out that concerns others.
@@ -169,7 +166,7 @@ pub(super) struct Planner {
     fitting: unschedulable::Fitting,
     unplaced: unplaced::Unplaced,
     autoscaled: Autoscaled,
-    fetch: FetchAs,
+    fetch: Fetch,
     scope: Scope,
 }
 
@@ -211,7 +208,13 @@ impl Inputs {
 }
 
 impl Planner {
-    pub(super) async fn load(rest: &Client, members: &Registry, scope: &Scope) -> Result<Self, Error> {
+    pub(super) async fn load(
+        rest: &Client,
+        members: &Registry,
+        autoscaled: Autoscaled,
+        fetch: Fetch,
+        scope: &Scope,
+    ) -> Result<Self, Error> {
         let hub = Arc::new(Hub::new(rest).await?);
         let (units, undecodable) = Box::pin(load_units(rest, members)).await?;
         let revisions = revision::list(rest).await?;
@@ -233,7 +236,6 @@ impl Planner {
             fleets: Fleets::default(),
             units,
             index: Index::default(),
-            is_upgraded: false,
             hub,
         };
 
@@ -245,8 +247,8 @@ impl Planner {
             outbox: Outbox::default(),
             fitting: unschedulable::Fitting::default(),
             unplaced: BTreeMap::new(),
-            autoscaled: Autoscaled::default(),
-            fetch: fetch::anonymous(fetch::without_network()),
+            autoscaled,
+            fetch,
             scope: scope.clone(),
         })
     }
@@ -273,9 +275,7 @@ impl Planner {
         self.dirty_all_namespaces();
     }
 
-    pub(super) async fn run(&mut self, config: &Config) {
-        self.autoscaled = config.autoscaled.clone();
-        self.fetch = config.check_client();
+    pub(super) async fn run(&mut self) {
         let hub = Arc::clone(&self.inputs.hub);
         let mut members = self.inputs.members.subscribe();
         let clock = &hub.rest.env().clock;
@@ -288,10 +288,6 @@ impl Planner {
             let is_tick = now >= next_tick;
             let reads_health = is_tick && now >= next_health;
             if is_tick {
-                if !self.inputs.is_upgraded && config.is_upgraded() {
-                    self.inputs.is_upgraded = true;
-                    self.dirty_all_namespaces();
-                }
                 self.read_members(reads_health);
                 self.check_moves();
                 self.check_unschedulable();

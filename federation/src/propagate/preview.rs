@@ -19,10 +19,9 @@ use super::template::Template;
 use super::worker::scale_target;
 use super::{marks, next_record, release, render, shares};
 use crate::client::{Client, Error, Request, text};
-use crate::cluster::{CLUSTERS, ClusterInfo, Taint, TaintEffect};
-use crate::config::{LEVEL_MARKER, LEVEL_REFUSAL};
+use crate::cluster::{CLUSTERS, Cluster, Taint, TaintEffect};
 use crate::object;
-use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
+use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Fleet, Health};
 use crate::placement::policy::{Policy, PolicyName};
@@ -32,7 +31,6 @@ use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, DRAIN_TAINT, PLACEMENTS, R
 const BOTH_RUN: &str = "holds data; both copies run";
 
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Preview {
     /// Namespace, object, cluster, action and details.
     pub rows: Vec<[String; 5]>,
@@ -50,13 +48,11 @@ struct World {
     /// The clusters that the hub has never reached.
     unidentified: BTreeSet<String>,
     records: Vec<Record>,
-    is_upgraded: bool,
 }
 
 /// One policy in one namespace.
 struct Unit {
     policy: Policy,
-    behaviour: Behaviour,
     orphans: bool,
     record: Record,
     is_mistaken: bool,
@@ -73,7 +69,7 @@ impl Unit {
         let is_scaled = || templates.iter().any(|it| it.key == scale_target(&template.body));
         &*template.kind.id == kinds::AUTOSCALER
             && self.record.divided
-            && self.behaviour.autoscales_on_hub()
+            && self.policy.behaviour.autoscales_on_hub()
             && is_scaled()
     }
 }
@@ -113,8 +109,7 @@ impl Preview {
 }
 
 /// The namespace and name of each workload that no Placement covers.
-#[doc(hidden)]
-pub async fn unplaced(hub: &Client) -> Result<Vec<(String, String)>, Error> {
+pub(crate) async fn unplaced(hub: &Client) -> Result<Vec<(String, String)>, Error> {
     let world = World::read(hub).await?;
     let is_read =
         |kind: &Kind| &*kind.id == kinds::NAMESPACE || kind.replicas.is_some() || kinds::pod_spec(&kind.id).is_some();
@@ -135,23 +130,19 @@ impl World {
             before.extend(hub.list(&resource, "", "").await?.items.into_iter().map(|it| (Policy::parse(&it).name, it)));
         }
         let clusters = hub.list(&CLUSTERS, "", "").await?.items;
-        let clusters =
-            clusters.iter().filter_map(|it| object::whole::<ClusterInfo>(it).ok()).filter(|it| !it.is_leaving());
-        let clusters: Vec<ClusterInfo> = clusters.collect();
+        let clusters = clusters.iter().filter_map(|it| object::whole::<Cluster>(it).ok()).filter(|it| !it.is_leaving());
+        let clusters: Vec<Cluster> = clusters.collect();
         let idle = clusters.iter().filter(|it| it.lacks_ready_nodes()).map(|it| it.name().to_owned()).collect();
         let unidentified =
             clusters.iter().filter(|it| it.status.cluster_id.is_empty()).map(|it| it.name().to_owned()).collect();
         let candidates = clusters.into_iter().map(|cluster| {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-            Candidate::of(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
+            Candidate::new(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
         });
         let fleet = Fleet::new(candidates.collect(), false);
         let records = hub.list(&DECISIONS, "", "").await?.items;
         let records = records.iter().filter_map(|stored| object::spec(stored).ok()).collect();
-        let definition = hub.get(&DEFINITIONS.path("", "placements.federation.quorate.io")).await?.unwrap_or_default();
-        let definition = definition["spec"].to_string();
-        let is_upgraded = definition.contains(LEVEL_MARKER) && !definition.contains(LEVEL_REFUSAL);
-        Ok(Self { after: before.clone(), before, fleet, idle, unidentified, records, is_upgraded })
+        Ok(Self { after: before.clone(), before, fleet, idle, unidentified, records })
     }
 
     async fn compare(&self, hub: &Client, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
@@ -256,8 +247,8 @@ impl World {
             let covers = if policy.invalid.is_some() { record.is_some() } else { policy.covers(object) };
             let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
             let record = record.unwrap_or(Record { decision, ..Record::default() });
-            let (behaviour, orphans) = (Behaviour::of(stored), Safeguards::of(stored).orphan);
-            covers.then_some(Unit { policy, behaviour, orphans, record, is_mistaken: false, blocked: BTreeSet::new() })
+            let orphans = Safeguards::of(stored).orphan;
+            covers.then_some(Unit { policy, orphans, record, is_mistaken: false, blocked: BTreeSet::new() })
         });
         let mut units: Vec<_> = units.collect();
         units.sort_by_cached_key(|unit| unit.policy.precedence(Some(unit.record.since).filter(|since| *since > 0)));
@@ -266,7 +257,7 @@ impl World {
 
     /// A policy that counts nodes chooses no new cluster that lacks them, unless all do.
     fn fleet_of(&self, unit: &Unit) -> Fleet {
-        let counts_nodes = unit.behaviour.lost_without_nodes && unit.policy.spec.failover_after().is_some();
+        let counts_nodes = unit.policy.behaviour.lost_without_nodes && unit.policy.spec.failover_after().is_some();
         let is_lost =
             |name: &String| counts_nodes && self.idle.contains(name) && self.idle.len() < self.fleet.clusters.len();
         let seen = |it: &Candidate| Candidate {
@@ -307,14 +298,12 @@ impl World {
         let serving = self.fleet_of(unit);
         let inputs = next_record::Inputs {
             policy: &unit.policy,
-            behaviour: &unit.behaviour,
             previous: &unit.record,
             records: records().collect(),
             fleet: &self.fleet,
             serving: Some(&serving),
             stateful: stateful.collect(),
             templates: &reviewed,
-            is_upgraded: self.is_upgraded,
             sites: existing.sites.clone(),
         };
 
@@ -374,16 +363,19 @@ fn released(namespace: &str, shared: &[Arc<Template>]) -> (Vec<Arc<Template>>, V
 
 /// The unit whose clusters get the objects of the namespace's releases.
 fn follower(units: &[Unit]) -> Option<&Unit> {
-    units.iter().find(|unit| unit.behaviour.allow_cluster_objects)
+    units.iter().find(|unit| unit.policy.behaviour.allow_cluster_objects)
 }
 
 fn winner<'a>(units: &'a [Unit], template: &Template) -> Option<&'a Unit> {
-    units.iter().find(|unit| unit.policy.claims(&template.body) && unit.behaviour.copies(&template.body))
+    units.iter().find(|unit| unit.policy.claims(&template.body) && unit.policy.behaviour.copies(&template.body))
 }
 
 /// The replicas by cluster, overrides of `replicas` aside.
 fn shares<'a>(template: &Template, unit: Option<&'a Unit>) -> BTreeMap<&'a str, Option<u32>> {
-    unit.map(|unit| shares::of(template, &unit.record, &unit.behaviour)).unwrap_or_default().into_iter().collect()
+    unit.map(|unit| shares::of(template, &unit.record, &unit.policy.behaviour))
+        .unwrap_or_default()
+        .into_iter()
+        .collect()
 }
 
 /// Each cluster with an action and its details. `maker` is the old policy after the change.

@@ -249,7 +249,6 @@ impl Report {
     }
 
     /// Whether the decision has copies in the cluster, and the hub has not confirmed a pause of it.
-    #[doc(hidden)]
     pub fn may_write_to(&self, cluster: &str) -> bool {
         self.clusters.iter().any(|row| row.cluster == cluster && !row.is_paused())
     }

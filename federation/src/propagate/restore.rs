@@ -151,7 +151,6 @@ impl Restore {
 
 /// What a restored hub shows to its administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Review {
     /// The clusters in which nothing is changed until the confirmation.
     pub held: Vec<String>,

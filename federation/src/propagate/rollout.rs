@@ -24,7 +24,6 @@ use crate::propagate::report::{ROLLOUT_REASONS, Report};
 pub(super) const APPROVAL_PREFIX: &str = "approval.federation.quorate.io/";
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     #[error("{0}")]
     Refused(String),

@@ -22,7 +22,7 @@ const HUB_ANNOTATIONS: [&str; 2] =
 
 // With `Eq`, an `Arc` compares its address before its content.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Template {
+pub(crate) struct Template {
     pub key: ObjectKey,
     pub kind: Arc<Kind>,
     pub uid: String,
@@ -36,7 +36,7 @@ pub struct Template {
 
 impl Template {
     /// `None` for what is never copied, and for what is being deleted.
-    pub fn new(kind: &Arc<Kind>, object: &Value) -> Option<Self> {
+    pub(crate) fn new(kind: &Arc<Kind>, object: &Value) -> Option<Self> {
         if is_never_copied(&ObjectKey::of(&kind.id, object), object) { None } else { Self::reduce(kind, object) }
     }
 
@@ -71,11 +71,11 @@ impl Template {
         Some(Self { key, kind: Arc::clone(kind), uid, generation, created, body, finished })
     }
 
-    pub fn replicas(&self) -> Option<u32> {
+    pub(crate) fn replicas(&self) -> Option<u32> {
         self.body.pointer(self.kind.replicas.as_ref()?)?.as_u64()?.try_into().ok()
     }
 
-    pub fn is_workload(&self) -> bool {
+    pub(crate) fn is_workload(&self) -> bool {
         self.kind.replicas.is_some() || kinds::pod_spec(&self.kind.id).is_some()
     }
 
@@ -84,13 +84,13 @@ impl Template {
         self.is_workload() && self.kind.namespaced && !self.finished
     }
 
-    pub fn has_container(&self, name: &str) -> bool {
+    pub(crate) fn has_container(&self, name: &str) -> bool {
         let spec = kinds::pod_spec(&self.kind.id).unwrap_or("/spec/template/spec");
         let has = |list: &str| items(&self.body, &format!("{spec}/{list}")).iter().any(|found| found["name"] == name);
         has("containers") || has("initContainers")
     }
 
-    pub fn has_claims(&self) -> bool {
+    pub(crate) fn has_claims(&self) -> bool {
         let spec = kinds::pod_spec(&self.kind.id).and_then(|pointer| self.body.pointer(pointer));
         let mounts_claim =
             |spec| items(spec, "/volumes").iter().any(|volume| volume["persistentVolumeClaim"].is_object());
@@ -113,12 +113,12 @@ impl Template {
     }
 
     /// Whether at-most-one refuses it.
-    pub fn escapes_fencing(&self) -> bool {
+    pub(crate) fn escapes_fencing(&self) -> bool {
         self.kind.definition.is_some() && crate::fencing::escapes(&self.body)
     }
 
     /// Whether deleting a copy would delete data. Such a copy goes only when its template does.
-    pub fn holds_data(&self) -> bool {
+    pub(crate) fn holds_data(&self) -> bool {
         let retention = self.body["spec"]["persistentVolumeClaimRetentionPolicy"].as_object();
         let deletes_claims = retention.is_some_and(|policy| policy.values().any(|when| when == "Delete"));
         deletes_claims && self.has_claims() || kinds::is_data(&self.kind.id)
@@ -137,7 +137,7 @@ impl Template {
     }
 
     /// The clusters that get a copy under the decision, each with its replicas if the object has any.
-    pub fn shares<'a>(&self, decision: &'a Decision) -> Vec<(&'a str, Option<u32>)> {
+    pub(crate) fn shares<'a>(&self, decision: &'a Decision) -> Vec<(&'a str, Option<u32>)> {
         let pinned = decision.pinned.get(&self.key.to_string());
         if !self.is_workload() && pinned.is_none() {
             return decision.involved().into_iter().map(|cluster| (cluster, None)).collect();

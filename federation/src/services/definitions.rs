@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{MANAGER, label, name};
 use crate::client::{Client, Error, Resource};
 
-pub const EXPORT_DEFINITION: &str = include_str!("../../crds/serviceexports.yaml");
+pub(crate) const EXPORT_DEFINITION: &str = include_str!("../../crds/serviceexports.yaml");
 pub(crate) const ZONE_DEFINITION: &str = include_str!("../../crds/globalzones.yaml");
 const IMPORT_DEFINITION: &str = include_str!("../../crds/serviceimports.yaml");
 const RECORD_DEFINITION: &str = include_str!("../../crds/clustersetservices.yaml");

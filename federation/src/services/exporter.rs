@@ -19,7 +19,7 @@ use super::tunnel_writer::TunnelWriter;
 use super::worker::{Dirty, Queue, Worker};
 use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, hub_status, outdated, properties};
 use crate::client::{Client, Resource, api_client};
-use crate::cluster::{API_VERSION, ClusterInfo};
+use crate::cluster::{API_VERSION, Cluster};
 use crate::members::{MemberCluster, Registry};
 use crate::watcher::Source;
 
@@ -98,7 +98,7 @@ fn follow(
     }
 }
 
-fn settings(cluster: &ClusterInfo) -> Settings {
+fn settings(cluster: &Cluster) -> Settings {
     Settings {
         region: cluster.spec.region.clone(),
         network: cluster.spec.network.clone(),
@@ -131,12 +131,12 @@ async fn serve(member: MemberCluster, registry: Registry, hub: Client, shared: S
     }
 }
 
-fn reference(cluster: &ClusterInfo) -> Value {
+fn reference(cluster: &Cluster) -> Value {
     let metadata = json!({"name": cluster.name(), "uid": cluster.metadata.uid});
     json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata})
 }
 
-async fn run(cluster: Arc<ClusterInfo>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
+async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
     let object = reference(&cluster);
     let mut tunnels = TunnelWriter::new(&cluster, &hub, &scope);
     let mut watches = Watches::new(&worker.rest, &worker.queue, scope);

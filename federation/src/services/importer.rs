@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::watcher::Source;
 
 /// Imports services into the cluster behind `rest`. Ends only by being dropped; its watches end with `scope`.
-pub(crate) fn run_import(rest: Client, scope: Scope) -> BoxFuture<'static, ()> {
+pub(crate) fn import(rest: Client, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let queue = Arc::<Queue>::default();
         let mut worker = Worker::new(rest.clone(), Arc::clone(&queue));

@@ -22,7 +22,6 @@ pub const HOST_ANNOTATION: &str = "federation.quorate.io/host";
 /// Which clusters' addresses the host resolves to: `weighted`, `region` or `failover=CLUSTER,CLUSTER`.
 pub const ROUTING_ANNOTATION: &str = "federation.quorate.io/host-routing";
 /// The clusters that get a Service of their own in each importer, such as `eu,us`, for an HTTP gateway to weigh.
-#[doc(hidden)]
 pub const BACKENDS_ANNOTATION: &str = "federation.quorate.io/backends";
 
 /// An HTTPRoute's rule has no more.

@@ -11,7 +11,7 @@ pub(super) enum Tier {
 
 /// The number of ready endpoints below which the next tier is added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SpillOver {
+pub(crate) enum SpillOver {
     /// A share of the endpoints, ready or not, of the nearest tier that has any.
     Percent(u8),
     Endpoints(usize),

@@ -15,13 +15,13 @@ use super::tunnel_record::{ANNOTATION, TunnelRecord, key};
 use super::worker::Worker;
 use super::{MANAGER, SERVICE_LABEL, SLICES};
 use crate::client::{self, Client, Error};
-use crate::cluster::{API_VERSION, CLUSTERS, ClusterInfo};
+use crate::cluster::{API_VERSION, CLUSTERS, Cluster};
 use crate::watcher::Source;
 
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct TunnelWriter {
-    cluster: Arc<ClusterInfo>,
+    cluster: Arc<Cluster>,
     hub: Client,
     scope: Scope,
     /// The record, watched once the member's nodes are.
@@ -31,7 +31,7 @@ pub(super) struct TunnelWriter {
 }
 
 impl TunnelWriter {
-    pub(super) fn new(cluster: &Arc<ClusterInfo>, hub: &Client, scope: &Scope) -> Self {
+    pub(super) fn new(cluster: &Arc<Cluster>, hub: &Client, scope: &Scope) -> Self {
         let reported = cluster.condition(CONDITION).map(|condition| json!(condition)).into_iter().collect();
         Self { cluster: Arc::clone(cluster), hub: hub.clone(), scope: scope.clone(), stored: None, reported }
     }

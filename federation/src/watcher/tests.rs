@@ -3,6 +3,7 @@ use std::convert::Infallible;
 use kube::client::Body;
 use parking_lot::Mutex;
 use quorate_env::Env;
+use serde_json::json;
 
 use super::*;
 
@@ -88,4 +89,27 @@ async fn a_page_waits_for_its_permit_without_timing_out() {
         () = release => {}
     }
     assert_eq!(seen, [(true, true), (false, true)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_holds_the_selected_objects_and_is_not_synced_while_it_is_refused() {
+    let scope = Scope::root("test");
+    let rest = crate::mock::server(|_, path, _| match path {
+        "/api/v1/namespaces/shop/pods?&labelSelector=a&limit=200" => {
+            let pod = json!({"metadata": {"namespace": "shop", "name": "a"}});
+            (200, json!({"metadata": {"resourceVersion": "1"}, "items": [pod]}))
+        }
+        _ => (403, json!({"message": "no"})),
+    });
+    let selected = Cache::start(&scope, Source::new(&rest, PODS).namespace("shop").labels("a"), |_| {});
+    let refused = Cache::start(&scope, Source::new(&rest, PODS), |_| {});
+
+    let clock = &rest.env().clock;
+    clock.timeout(Duration::from_secs(1), selected.synced()).await.unwrap();
+    assert!(selected.is_synced() && selected.get("shop", "a").is_some());
+    assert_eq!(selected.all().len(), 1);
+
+    clock.timeout(Duration::from_secs(1), refused.synced()).await.unwrap_err();
+    assert!(!refused.is_synced());
+    scope.cancel();
 }

@@ -48,5 +48,5 @@ async fn adopt(flags: &Adopt) -> anyhow::Result<()> {
 
     import.perform(&hub).await?;
     let spec = json!({"strategy": "Duplicate", "clusters": {"names": [cluster]}, "adopt": true});
-    place::store(&hub, namespace, &place::placement(&hub, namespace, spec, None).await?).await
+    place::store(&hub, namespace, &place::placement(namespace, spec, None)).await
 }

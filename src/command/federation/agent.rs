@@ -76,21 +76,20 @@ pub(super) fn run(flags: &Agent) -> anyhow::Result<()> {
         logging::follow_signals(levels, &flags.log_level)?;
         let scope = Scope::root("agent");
         let member = api_client(member.client()?, Env::real());
-        let mut options = agent::Options::new(member, flags.rotate_after);
-        options.token = token;
-        options.hub_proxy = flags
-            .hub_proxy
-            .as_deref()
-            .map(str::parse::<Proxy>)
-            .transpose()
-            .map_err(anyhow::Error::msg)
-            .context("--hub-proxy")?;
-        options.name.clone_from(&flags.name);
-        options.hub_urls.clone_from(&flags.hub_url);
-        options.controllers_only = flags.controllers_only;
+        let hub_proxy = flags.hub_proxy.as_deref().map(str::parse::<Proxy>).transpose();
+        let config = agent::Config {
+            member,
+            token,
+            name: flags.name.clone(),
+            hub_urls: flags.hub_url.clone(),
+            hub_proxy: hub_proxy.map_err(anyhow::Error::msg).context("--hub-proxy")?,
+            rotate_after: flags.rotate_after,
+            controllers_only: flags.controllers_only,
+        };
+
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
-            ended = agent::serve(options, scope.clone()) => ended.map_err(anyhow::Error::msg),
+            ended = agent::run(config, scope.clone()) => ended.map_err(anyhow::Error::msg),
             failure = scope.failed() => Err(anyhow!("the agent has failed: {failure}")),
         };
         report_unfinished(scope.close(shutdown::CLOSE).await);
@@ -106,7 +105,7 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn client(&self) -> anyhow::Result<kube::Client> {
-        let client = credentials::client_through(&self.config, self.proxy.as_ref());
+        let client = credentials::kube_client(&self.config, self.proxy.as_ref());
         match self.config.auth_info.exec.as_ref().and_then(|exec| exec.command.as_ref()) {
             Some(plugin) => client.with_context(|| {
                 format!("cannot use the credential plugin {plugin:?}; see that kubectl works with this kubeconfig")

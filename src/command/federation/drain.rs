@@ -84,7 +84,7 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
         let is_ready =
             items(&object, "/status/conditions").iter().any(|it| it["type"] == "Ready" && it["status"] == "True");
         let (mut waiting, mut stuck, mut causes, mut warnings) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for decision in Stored::read_all(&hub).await? {
+        for decision in Stored::list(&hub).await? {
             let Stored { spec, status, .. } = &decision;
             let obstacle = status
                 .notes

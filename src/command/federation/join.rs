@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use quorate_env::Env;
 use quorate_federation::client::{Client, Request, api_client, text};
-use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, ClusterInfo, KUBECONFIG_KEY, NAMESPACE, SECRETS};
+use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, Cluster, KUBECONFIG_KEY, NAMESPACE, SECRETS};
 use quorate_federation::credentials;
 use quorate_operations::kubeconfig::damage;
 use serde_json::{Value, json};
@@ -19,8 +19,6 @@ use crate::flags::commands::{self, Output};
 use crate::{command, flags};
 
 pub(super) const POLL: Duration = Duration::from_millis(100);
-const CLUSTER_DEFINITION: &str =
-    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/clusters.federation.quorate.io";
 
 /// The hub that a command talks to.
 #[derive(Debug, Args)]
@@ -123,22 +121,21 @@ impl Description {
     }
 }
 
+/// Makes the hub refuse a field that its definitions lack, such as `encrypt`, instead of dropping it.
+pub(super) fn strict(request: Request) -> Request {
+    request.query("fieldValidation", "Strict")
+}
+
 /// Creates or patches a Cluster. Returns it, and its previous form if it had one.
-pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(ClusterInfo, Option<Value>)> {
+pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(Cluster, Option<Value>)> {
     let path = CLUSTERS.path("", name);
-    if object["spec"]["encrypt"] == true {
-        // An older hub would drop the field without a word.
-        let definition = hub.get(CLUSTER_DEFINITION).await?.unwrap_or_default();
-        let is_known = definition.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/encrypt");
-        ensure!(is_known.is_some(), "--encrypt: this hub's version cannot encrypt; upgrade all of its members first");
-    }
     let previous = hub.get(&path).await?;
     let written = match &previous {
-        None => hub.create(cluster::PATH, object).await?,
+        None => hub.request(&strict(Request::post(cluster::PATH, object))).await?,
         Some(previous) => {
             let is_leaving = previous["metadata"]["deletionTimestamp"].is_string();
             ensure!(!is_leaving, "cluster {name} is leaving; wait until `kubectl get cluster {name}` finds nothing");
-            hub.patch(&path, object).await?
+            hub.request(&strict(Request::merge_patch(&path, object))).await?
         }
     };
     Ok((serde_json::from_value(written)?, previous))
@@ -223,25 +220,24 @@ pub(super) fn warn(text: &str) {
 }
 
 /// The name of the hub's account in the member, or why it has none.
-async fn account(hub: &Client, written: &ClusterInfo, timeout: Duration) -> anyhow::Result<Result<String, String>> {
+async fn account(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::Result<Result<String, String>> {
     let deadline = hub.env().clock.now() + timeout;
     while hub.env().clock.now() < deadline {
         let object = hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
-        let cluster: ClusterInfo = serde_json::from_value(object.clone())?;
+        let cluster: Cluster = serde_json::from_value(object.clone())?;
         match cluster.condition(credentials::CONDITION) {
-            Some(condition) if condition.reason == "Exchanging" => hub.env().clock.sleep(POLL).await,
             Some(condition) if condition.reason == "Renewed" => {
                 return Ok(Ok(text(&object, "/status/credential/serviceAccount").to_owned()));
             }
-            Some(condition) => return Ok(Err(condition.message.clone())),
-            None => return Ok(Err("this hub's version creates no accounts; upgrade it".to_owned())),
+            Some(condition) if condition.reason != "Exchanging" => return Ok(Err(condition.message.clone())),
+            _ => hub.env().clock.sleep(POLL).await,
         }
     }
     Ok(Err(format!("it has yet to create its own account; see `kubectl describe cluster {}`", written.name())))
 }
 
 /// Why the hub does not accept this generation of the Cluster, or `None` if it does.
-async fn verdict(hub: &Client, written: &ClusterInfo, timeout: Duration) -> anyhow::Result<Option<String>> {
+async fn verdict(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::Result<Option<String>> {
     if timeout.is_zero() {
         return Ok(None);
     }
@@ -250,7 +246,7 @@ async fn verdict(hub: &Client, written: &ClusterInfo, timeout: Duration) -> anyh
     while hub.env().clock.now() < deadline {
         let cluster =
             hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
-        let cluster: ClusterInfo = serde_json::from_value(cluster)?;
+        let cluster: Cluster = serde_json::from_value(cluster)?;
         match cluster.condition("Ready").filter(|ready| ready.observed_generation >= written.metadata.generation) {
             // A busy member stays Ready, but has not accepted the new credential.
             Some(ready) if matches!(&*ready.reason, "Unreachable" | "Busy") => problem.clone_from(&ready.message),
@@ -263,7 +259,7 @@ async fn verdict(hub: &Client, written: &ClusterInfo, timeout: Duration) -> anyh
     Ok(Some(problem))
 }
 
-async fn undo(hub: &Client, written: &ClusterInfo, previous: Option<&Value>) -> anyhow::Result<()> {
+async fn undo(hub: &Client, written: &Cluster, previous: Option<&Value>) -> anyhow::Result<()> {
     let path = CLUSTERS.path("", written.name());
     let Some(previous) = previous else { return Ok(hub.delete(&path, Some(&written.metadata.uid)).await?) };
     let patch = json!([

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use quorate_env::clock::Instant;
 use quorate_federation::client::{Client, escape, items, text};
-use quorate_federation::cluster::{CLUSTERS, COPIES_FINALIZER, ClusterInfo};
+use quorate_federation::cluster::{CLUSTERS, COPIES_FINALIZER, Cluster};
 use quorate_federation::credentials::{REVOKED_REASON, account_binding};
 use serde_json::json;
 
@@ -41,7 +41,7 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     let found =
         found.with_context(|| format!("there is no cluster {name:?}; `kubectl get clusters` lists the members"))?;
     let account = text(&found, "/status/credential/serviceAccount").to_owned();
-    let cluster: ClusterInfo = serde_json::from_value(found)?;
+    let cluster: Cluster = serde_json::from_value(found)?;
     let mut finalizers = cluster.metadata.finalizers.clone();
     finalizers.retain(|finalizer| finalizer != COPIES_FINALIZER);
     finalizers.extend(flags.delete_copies.then(|| COPIES_FINALIZER.to_owned()));
@@ -74,7 +74,7 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
 }
 
 /// Waits for the hub's Event, unless the hub does not reach the member.
-async fn is_revoked(hub: &Client, cluster: &ClusterInfo, deadline: Instant) -> bool {
+async fn is_revoked(hub: &Client, cluster: &Cluster, deadline: Instant) -> bool {
     let selector = escape(&format!("involvedObject.uid={},reason={REVOKED_REASON}", cluster.metadata.uid));
     let path = format!("/api/v1/namespaces/default/events?fieldSelector={selector}");
     let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use quorate_federation::client::Request;
 use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::propagate::explain::Stored;
 use serde_json::json;
 
-use super::join::{Hub, POLL};
+use super::join::{Hub, POLL, strict};
 use super::place::cluster;
 use crate::command;
 
@@ -35,14 +36,13 @@ async fn pause(flags: &Pause) -> anyhow::Result<()> {
     cluster(&hub, name).await?;
 
     let patch = json!({"spec": {"paused": (!flags.undo).then_some(true)}});
-    let stored = hub.patch(&CLUSTERS.path("", name), &patch).await?;
+    hub.request(&strict(Request::merge_patch(&CLUSTERS.path("", name), &patch))).await?;
     if flags.undo {
         return Ok(command::print(&format!("cluster {name} resumed\n"))?);
     }
-    ensure!(stored["spec"]["paused"] == true, "this hub cannot pause a cluster; upgrade all of its members");
 
     let deadline = hub.env().clock.now() + TIMEOUT;
-    while Stored::read_all(&hub).await?.iter().any(|decision| decision.status.may_write_to(name)) {
+    while Stored::list(&hub).await?.iter().any(|decision| decision.status.may_write_to(name)) {
         ensure!(hub.env().clock.now() < deadline, "the pause is stored, but the hub has not confirmed it; see its log");
         hub.env().clock.sleep(POLL).await;
     }

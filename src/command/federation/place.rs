@@ -8,7 +8,6 @@ use clap::Args;
 use quorate_federation::client::{Client, Resource, items, text};
 use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::placement::{PLACEMENTS, is_system_namespace};
-use quorate_federation::propagate::kinds::DEFINITIONS;
 use quorate_federation::propagate::preview::Preview;
 use serde_json::{Value, json};
 
@@ -170,7 +169,7 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
 }
 
 /// Gives a new Placement the fields that place whole applications. An existing one keeps those that it has.
-async fn add_behaviour(hub: &Client, spec: &mut Value, old: Option<&Value>) -> anyhow::Result<()> {
+fn add_behaviour(spec: &mut Value, old: Option<&Value>) {
     let fields = [
         ("ownedFields", json!("Written")),
         ("dependents", json!("Follow")),
@@ -185,26 +184,15 @@ async fn add_behaviour(hub: &Client, spec: &mut Value, old: Option<&Value>) -> a
             spec[field] = value.clone();
         }
     }
-    // A hub of an earlier release would refuse them.
-    let definition = match hub.get(&DEFINITIONS.path("", "placements.federation.quorate.io")).await {
-        Err(error) if error.code() == Some(403) => None,
-        result => result?,
-    };
-    let schema = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties";
-    let declared = definition.as_ref().and_then(|definition| definition.pointer(schema));
-    for (field, default) in fields.into_iter().filter(|(field, _)| declared.is_none_or(|it| it.get(field).is_some())) {
+    for (field, default) in fields {
         if let Some(value) = old.map_or(Some(&default), |old| old["spec"].get(field)) {
             spec[field] = value.clone();
         }
     }
 
-    // Below its feature level the field is declared, with a rule that refuses it.
-    let is_accepted = |field: &Value| field.is_object() && field["x-kubernetes-validations"].is_null();
-    let is_new_default = implies_reuse(spec) && !old.is_some_and(|old| implies_reuse(&old["spec"]));
-    if is_new_default && declared.is_none_or(|declared| is_accepted(&declared["reuseClaims"])) {
+    if implies_reuse(spec) && !old.is_some_and(|old| implies_reuse(&old["spec"])) {
         spec["reuseClaims"] = json!(false);
     }
-    Ok(())
 }
 
 /// Whether workloads return to outdated claims only because `reuseClaims` is absent.
@@ -248,23 +236,18 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
             "place replaces the flags given before: repeat them, or give --duplicate to copy {namespace} to every cluster"
         );
     }
-    let object = placement(&hub, namespace, spec(flags)?, old.as_ref()).await?;
+    let object = placement(namespace, spec(flags)?, old.as_ref());
     if flags.dry_run {
         return dry_run::print(&hub, Preview::place(&hub, MANAGER, &object).await?).await;
     }
     store(&hub, namespace, &object).await
 }
 
-pub(super) async fn placement(
-    hub: &Client,
-    namespace: &str,
-    mut spec: Value,
-    old: Option<&Value>,
-) -> anyhow::Result<Value> {
-    add_behaviour(hub, &mut spec, old).await?;
-    Ok(json!({
+pub(super) fn placement(namespace: &str, mut spec: Value, old: Option<&Value>) -> Value {
+    add_behaviour(&mut spec, old);
+    json!({
         "apiVersion": PLACEMENTS.api_version, "kind": PLACEMENTS.kind, "metadata": { "name": namespace }, "spec": spec,
-    }))
+    })
 }
 
 /// Writes the Placement, and prints the hub's decision.

@@ -54,7 +54,7 @@ async fn rebalance(flags: &Rebalance) -> anyhow::Result<()> {
         return dry_run::print(&hub, Preview::rebalance(&hub, &policies).await?).await;
     }
     let concerned = |stored: &Stored| !stored.spec.retired && policies.contains(&stored.spec.placement);
-    let before = Stored::read_all(&hub).await?.into_iter().filter(concerned);
+    let before = Stored::list(&hub).await?.into_iter().filter(concerned);
     let before: BTreeMap<_, _> = before.map(|stored| (stored.metadata.name, stored.spec.clusters)).collect();
     let request = hub.env().clock.wall().to_string();
     for policy in &policies {
@@ -63,7 +63,7 @@ async fn rebalance(flags: &Rebalance) -> anyhow::Result<()> {
     }
     let deadline = hub.env().clock.now() + flags.timeout;
     loop {
-        let after: Vec<_> = Stored::read_all(&hub).await?.into_iter().filter(concerned).collect();
+        let after: Vec<_> = Stored::list(&hub).await?.into_iter().filter(concerned).collect();
         if after.iter().all(|stored| stored.spec.rebalance == request) {
             let moved =
                 |stored: &&Stored| before.get(&stored.metadata.name).is_some_and(|old| *old != stored.spec.clusters);

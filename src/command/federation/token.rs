@@ -52,7 +52,7 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
     );
     let address = address(flags, &hub).await?;
     let (cluster, _) = join::write(&hub, name, &object).await?;
-    let token = token::Token::for_cluster(&hub, &cluster, address, flags.ttl).await?;
+    let token = token::Token::issue(&hub, &cluster, address, flags.ttl).await?;
     Ok(command::print(&format!("{}\n", token.encode()))?)
 }
 

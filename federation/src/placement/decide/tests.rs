@@ -3,7 +3,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cluster::{ClusterInfo, Taint};
+use crate::cluster::{Cluster, Taint};
 use crate::placement::DRAIN_TAINT;
 use crate::placement::fleet::brakes;
 
@@ -21,7 +21,7 @@ fn fleet(clusters: &[(&str, Health)]) -> Fleet {
     let candidate = |(name, health): &(&str, Health)| Candidate {
         name: (*name).to_owned(),
         region: name[..1].to_owned(),
-        ..Candidate::of(&ClusterInfo::default(), *health)
+        ..Candidate::new(&Cluster::default(), *health)
     };
     Fleet::new(clusters.iter().map(candidate).collect(), false)
 }

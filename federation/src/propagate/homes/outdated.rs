@@ -56,10 +56,10 @@ impl Situation<'_> {
         placed: &Clusters,
         wanted: &[Assignment],
     ) -> Option<(Vec<Assignment>, Note)> {
-        let is_allowed =
-            self.behaviour.reuses_claims(&self.policy.spec) || quorate_env::bugs::happens("move-reuses-outdated-claim");
+        let is_allowed = self.policy.behaviour.reuses_claims(&self.policy.spec)
+            || quorate_env::bugs::happens("move-reuses-outdated-claim");
         let adds_duplicate = !self.next.divided && placed.is_subset(&names(wanted));
-        if is_allowed || !self.is_upgraded || adds_duplicate || template.finished || self.runs_everywhere(template) {
+        if is_allowed || adds_duplicate || template.finished || self.runs_everywhere(template) {
             return None;
         }
 
@@ -96,7 +96,7 @@ impl Situation<'_> {
     pub(in crate::propagate) fn record_outdated(&self, templates: &[Arc<Template>], record: &mut Record) {
         let mut in_use = Vec::new();
         let mut found: BTreeMap<String, Clusters> = BTreeMap::new();
-        for template in templates.iter().filter(|it| self.is_upgraded && !it.finished && !self.runs_everywhere(it)) {
+        for template in templates.iter().filter(|it| !it.finished && !self.runs_everywhere(it)) {
             let object = template.key.to_string();
             let running = |record: &Record| Some(running_in(template, record.home(&object)?, record));
             let Some(present) = running(record) else { continue };
@@ -131,7 +131,7 @@ impl Situation<'_> {
             let object = template.key.to_string();
             let Some(home) = record.home(&object) else { continue };
             let clusters = |record: &Record| -> Clusters {
-                let shares = shares::of(template, record, self.behaviour).into_iter();
+                let shares = shares::of(template, record, &self.policy.behaviour).into_iter();
                 shares.filter(|(_, replicas)| *replicas != Some(0)).map(|(cluster, _)| cluster.to_owned()).collect()
             };
 

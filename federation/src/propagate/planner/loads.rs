@@ -71,7 +71,7 @@ impl Peer {
 impl Inputs {
     /// The unit that may choose the workload's clusters by their free resources. A pod with a claim follows its data.
     pub(super) fn fitter(&self, template: &Template) -> Option<(&Unit, &Record)> {
-        let is_movable = template.replicas().is_some() || template.is_indivisible() && self.is_upgraded;
+        let is_movable = template.replicas().is_some() || template.is_indivisible();
         let unit = *self.claimants(Some(template).filter(|_| is_movable && !template.finished)?).first()?;
         let (_, record) = unit.settled()?;
 

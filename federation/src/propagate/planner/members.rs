@@ -118,12 +118,7 @@ fn serving_health(health: Health, lacks_nodes: bool, lasted: Duration, threshold
 impl Planner {
     /// Marks what the difference from the previous fleet concerns.
     pub(super) fn update_fleets(&mut self, candidates: Vec<Candidate>, braking: bool) {
-        let counting = self
-            .inputs
-            .policies
-            .parsed
-            .values()
-            .filter(|it| self.inputs.policies.behaviours.get(&it.name).is_some_and(|it| it.lost_without_nodes));
+        let counting = self.inputs.policies.parsed.values().filter(|policy| policy.behaviour.lost_without_nodes);
         let (thresholds, now) =
             (counting.filter_map(|policy| policy.spec.failover_after()).collect(), self.inputs.now());
         let serving = candidates.iter().filter_map(|candidate| {
@@ -235,7 +230,7 @@ impl Planner {
         let staying = members.values().filter(|member| !member.cluster.is_leaving());
         let candidates: Vec<_> = staying
             .map(|member| {
-                Candidate::of(&member.cluster, health(member, self.inputs.members.timers(member), &thresholds))
+                Candidate::new(&member.cluster, health(member, self.inputs.members.timers(member), &thresholds))
             })
             .collect();
         // A drained cluster is down by the administrator's word, and one that never connected was not lost.

@@ -39,7 +39,7 @@ impl Planner {
                 _ => {}
             }
             let is_wrong = policy.is_some_and(|policy| {
-                let further = self.inputs.policies.behaviours.get(&name).into_iter().flat_map(|it| it.named_clusters());
+                let further = policy.behaviour.named_clusters();
                 policy.invalid.is_some()
                     || policy
                         .spec

@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use super::mistakes::Wide;
 use crate::client::Resource;
-use crate::placement::behaviour::Behaviour;
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::{CLUSTER_PLACEMENTS, PLACEMENTS};
 use crate::propagate::Hub;
@@ -20,7 +19,6 @@ pub(super) struct Policies {
     cluster_placements: Cache,
     pub parsed: BTreeMap<PolicyName, Arc<Policy>>,
     pub safeguards: BTreeMap<PolicyName, Safeguards>,
-    pub behaviours: BTreeMap<PolicyName, Arc<Behaviour>>,
     pub wide_mistakes: BTreeMap<PolicyName, Wide>,
 }
 
@@ -50,7 +48,6 @@ impl Policies {
             cluster_placements: watch_kind(hub, CLUSTER_PLACEMENTS, scope),
             parsed: BTreeMap::new(),
             safeguards: BTreeMap::new(),
-            behaviours: BTreeMap::new(),
             wide_mistakes: BTreeMap::new(),
         }
     }
@@ -88,15 +85,13 @@ impl Policies {
             return None;
         }
 
-        let behaviour = object.as_deref().map(|object| Arc::new(Behaviour::of(object)));
         let old_policy = self.parsed.remove(name);
-        let old_behaviour = self.behaviours.remove(name);
+        let old = old_policy.as_deref();
         let change = Change {
-            is_rebalanced: old_policy.zip(policy.as_ref()).is_some_and(|(old, new)| old.rebalance != new.rebalance),
-            concerns_releases: old_behaviour.iter().chain(&behaviour).any(|it| it.allow_cluster_objects),
+            is_rebalanced: old.zip(policy.as_ref()).is_some_and(|(old, new)| old.rebalance != new.rebalance),
+            concerns_releases: old.into_iter().chain(&policy).any(|policy| policy.behaviour.allow_cluster_objects),
         };
 
-        self.behaviours.extend(behaviour.map(|behaviour| (name.clone(), behaviour)));
         self.parsed.extend(policy.map(|policy| (name.clone(), Arc::new(policy))));
         Some(change)
     }

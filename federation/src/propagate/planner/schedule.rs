@@ -46,9 +46,7 @@ impl Inputs {
         let follows_releases = |policy: &Policy| {
             let is_placing = policy.name.namespace.is_empty()
                 || self.store.get(&ObjectKey::of_namespace(&policy.name.namespace)).is_some();
-            is_shared
-                && is_placing
-                && self.policies.behaviours.get(&policy.name).is_some_and(|it| it.allow_cluster_objects)
+            is_shared && is_placing && policy.behaviour.allow_cluster_objects
         };
         let covers = |policy: &&Arc<Policy>| match policy.invalid {
             Some(_) => self.units.get(namespace).is_some_and(|units| units.contains_key(&policy.name)),
@@ -107,19 +105,16 @@ impl Inputs {
 
     fn advance(&self, policy: &Policy, previous: &Record, unit: &Unit, findings: &mut Findings) -> (Record, Vec<Note>) {
         let namespace = &previous.namespace;
-        let behaviour = &*unit.behaviour;
         let (stateful, owners) = self.find_data(namespace, unit);
         let templates = self.templates_to_review(namespace, unit, policy);
         let inputs = next_record::Inputs {
             policy,
-            behaviour,
             previous,
             records: self.records(namespace).collect(),
             fleet: &self.fleets.all,
             serving: counts_nodes(namespace, unit).then_some(&self.fleets.serving),
             stateful,
             templates: &templates,
-            is_upgraded: self.is_upgraded,
             sites: self.existing(namespace, &templates),
         };
 
@@ -128,7 +123,7 @@ impl Inputs {
         *findings = Findings { templates, review, warnings };
 
         record.owners = owners;
-        if record.divided && behaviour.has_dependents_follow() {
+        if record.divided && policy.behaviour.has_dependents_follow() {
             record.assign_ordinal_blocks();
         }
         if record.divided && record.clusters == previous.clusters {
@@ -143,7 +138,7 @@ impl Inputs {
         record.limits.retain(|object, _| {
             let (kind, name) = object.split_once('/').unwrap_or_default();
             let exists = self.store.get(&ObjectKey::new(&kind.into(), namespace, name)).is_some();
-            exists && behaviour.move_unschedulable_after().is_some()
+            exists && policy.behaviour.move_unschedulable_after().is_some()
         });
         (record, notes)
     }
@@ -159,7 +154,7 @@ impl Planner {
         for policy in covering {
             let new = || Unit { name: decision::name(&policy.name, namespace).into(), ..Unit::default() };
             let unit = units.entry(policy.name.clone()).or_insert_with(new);
-            unit.behaviour = self.inputs.policies.behaviours.get(&policy.name).cloned().unwrap_or_default();
+            unit.behaviour = Arc::clone(&policy.behaviour);
             unit.policy = Some(policy);
         }
         for (name, unit) in units.iter_mut() {

@@ -134,7 +134,6 @@ impl Inputs {
         let inputs = placing::Inputs {
             template,
             policy,
-            behaviour: &unit.behaviour,
             record: decision,
             decision: &unit.name,
             is_moving: unit.moving.is_some(),

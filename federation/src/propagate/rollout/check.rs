@@ -13,7 +13,7 @@ use tokio_util::sync::DropGuard;
 
 use super::credential::Credential;
 use crate::client::{Client, escape, items, text};
-use crate::fetch::FetchAs;
+use crate::fetch::{Fetch, Get};
 use crate::placement::rollout::Check;
 
 /// In a URL or query, it makes the check run once for each cluster of the stage.
@@ -38,7 +38,7 @@ impl Running {
         check: &Check,
         namespace: &str,
         clusters: &[String],
-        fetch: &FetchAs,
+        fetch: &Fetch,
         hub: &Client,
         scope: &Scope,
     ) -> Self {
@@ -77,7 +77,7 @@ async fn ask_all(
     check: &Check,
     credential: &Credential,
     clusters: &[String],
-    fetch: &FetchAs,
+    fetch: &Fetch,
     env: &Env,
 ) -> Option<String> {
     let asked: Vec<_> = clusters.iter().map(|cluster| ask(check, credential, cluster, fetch, env)).collect();
@@ -90,10 +90,14 @@ async fn ask_all(
 }
 
 /// The message leaves the URL out, which may hold a token.
-async fn ask(check: &Check, credential: &Credential, cluster: &str, fetch: &FetchAs, env: &Env) -> Option<String> {
-    let fetch = fetch(credential.authorization.clone());
-    let ca = STANDARD.decode(&check.ca_bundle).unwrap_or_default();
-    let problem = match env.clock.timeout(TIMEOUT, fetch(url(check, cluster), ca)).await {
+async fn ask(check: &Check, credential: &Credential, cluster: &str, fetch: &Fetch, env: &Env) -> Option<String> {
+    let request = Get {
+        url: url(check, cluster),
+        ca_pem: STANDARD.decode(&check.ca_bundle).unwrap_or_default(),
+        authorization: credential.authorization.clone(),
+    };
+
+    let problem = match env.clock.timeout(TIMEOUT, fetch(request)).await {
         Ok(Ok((code, body))) => evaluate(check, &credential.secrets, code, &body).err()?,
         Ok(Err(error)) => format!("{}; see that the hub reaches its url", quote(&error)),
         Err(_) => format!("no answer within {} s; see that the hub reaches its url", TIMEOUT.as_secs()),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{CLUSTER_ID, CLUSTER_SET_ID};
 use crate::client::{Client, Resource};
-use crate::cluster::{CLUSTERS, ClusterInfo, NAMESPACE, read_identity};
+use crate::cluster::{CLUSTERS, Cluster, NAMESPACE, read_identity};
 use crate::object;
 use crate::services::changes::{Changes, Condition};
 use crate::services::definitions;
@@ -53,7 +53,7 @@ pub(in crate::services) async fn run(hub: Client, scope: Scope) {
         }
         let (now, mut plans) = (hub.now(), Vec::new());
         for name in dirty.keys.into_iter().map(|(_, name)| name).collect::<BTreeSet<_>>() {
-            let cluster = clusters.get(&(String::new(), name.clone())).map(|it| object::whole::<ClusterInfo>(&it));
+            let cluster = clusters.get(&(String::new(), name.clone())).map(|it| object::whole::<Cluster>(&it));
             let (Ok(cluster), key) = (cluster.transpose(), (NAMESPACE.to_owned(), name)) else { continue };
             plans.push(plan(&key, cluster.as_ref(), profiles.get(&key).as_deref(), &cluster_set, &now));
         }
@@ -61,7 +61,7 @@ pub(in crate::services) async fn run(hub: Client, scope: Scope) {
     }
 }
 
-fn plan(key: &Key, cluster: Option<&ClusterInfo>, existing: Option<&Value>, cluster_set: &str, now: &str) -> Changes {
+fn plan(key: &Key, cluster: Option<&Cluster>, existing: Option<&Value>, cluster_set: &str, now: &str) -> Changes {
     let mut changes = Changes::new(key);
     let Some(cluster) = cluster else {
         changes.remove(&PROFILES, existing);

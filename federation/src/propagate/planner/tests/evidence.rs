@@ -94,7 +94,7 @@ async fn the_check_of_an_earlier_stage_keeps_running() {
     let mut lab = shop(staged(json!({"check": {"url": "http://eu.example/up"}}))).await;
     let code = Arc::new(AtomicU16::new(200));
     let answer = Arc::clone(&code);
-    lab.fetch = Arc::new(move |_, _| Box::pin(std::future::ready(Ok((answer.load(Ordering::Relaxed), "".into())))));
+    lab.fetch = Arc::new(move |_| Box::pin(std::future::ready(Ok((answer.load(Ordering::Relaxed), "".into())))));
     set_image(&lab, "web", "v2");
     lab.settle().await;
     make_ready(&lab.eu, "deployments", "web");
@@ -216,7 +216,7 @@ async fn a_paused_cluster_of_an_earlier_stage_holds_the_rollout() {
 #[tokio::test(start_paused = true)]
 async fn a_check_fails_a_stage_whose_health_is_unknown() {
     let mut lab = shop(staged(json!({"check": {"url": "http://eu.example/up"}}))).await;
-    lab.fetch = Arc::new(|_, _| Box::pin(std::future::ready(Ok((500, "".into())))));
+    lab.fetch = Arc::new(|_| Box::pin(std::future::ready(Ok((500, "".into())))));
     create(&lab.hub, "Database", "orders", json!({}));
     lab.pass(LONG).await;
     assert_eq!(rollout(&lab).await.state().unwrap().reason, "RolledBack");

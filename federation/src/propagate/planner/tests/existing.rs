@@ -337,21 +337,6 @@ async fn a_move_can_be_reversed_while_the_old_copy_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn below_level_9_a_move_back_only_names_the_outdated_claim() {
-    let mut lab = moved().await;
-    lab.is_upgraded = false;
-    lab.hub.set("deployments", "shop", "web", None);
-    lab.place("shop", moving_to("eu")).await;
-
-    assert_eq!(pods_in_eu(&lab), [1, 0]);
-    assert_eq!(
-        lab.events("OutdatedClaim").last().unwrap(),
-        "statefulset.apps/db reuses data-db-0 in eu, which lacks what was written in us; unless the storage is \
-         replicated, restore or delete that claim"
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn nothing_starts_empty_while_its_data_is_in_a_cluster_that_is_not_selected() {
     let mut lab = Lab::new();
     for server in [&lab.eu, &lab.hub] {

@@ -163,11 +163,6 @@ async fn only_a_job_that_never_started_moves_and_only_after_its_old_copy_is_gone
     }
 
     report(&mut lab, "eu", 0, &names);
-    lab.is_upgraded = false;
-    lab.settle().await;
-    assert_eq!(places(&lab), [in_eu; 4], "a leader of an earlier release would run it again");
-
-    lab.is_upgraded = true;
     lab.eu.refuse_writes(Some("jobs"));
     for _leader in 0..2 {
         lab.depose();

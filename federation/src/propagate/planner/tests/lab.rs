@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::server::Server;
+use crate::autoscaled::Autoscaled;
 use crate::client::{items, text};
-use crate::cluster::ClusterInfo;
+use crate::cluster::Cluster;
 use crate::members::capacity::Strain;
 use crate::members::{MemberCluster, Reach};
 use crate::placement::decision;
@@ -29,7 +30,6 @@ pub(super) struct Lab {
     pub stable: BTreeSet<&'static str>,
     pub drained: BTreeSet<&'static str>,
     pub paused: BTreeSet<&'static str>,
-    pub is_upgraded: bool,
     /// Fields of the Clusters' status, by name.
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
@@ -63,10 +63,9 @@ impl Lab {
             stable: BTreeSet::new(),
             drained: BTreeSet::new(),
             paused: BTreeSet::new(),
-            is_upgraded: true,
             statuses,
             strains,
-            fetch: crate::fetch::without_network(),
+            fetch: Arc::new(|_| Box::pin(std::future::ready(Err("no network".to_owned())))),
             names: ["eu", "us"],
             joins: 0,
             leader: None,
@@ -88,7 +87,9 @@ impl Lab {
 
     async fn elect(&self) -> Planner {
         let (rest, scope) = (self.hub.rest(), Scope::root("leader"));
-        let mut planner = Planner::load(&rest, &crate::mock::members(&rest, &scope).await, &scope).await.unwrap();
+        let members = crate::mock::members(&rest, &scope).await;
+        let loading = Planner::load(&rest, &members, Autoscaled::default(), Arc::clone(&self.fetch), &scope);
+        let mut planner = loading.await.unwrap();
         planner.synchronize().await;
         planner
     }
@@ -106,7 +107,7 @@ impl Lab {
             }
             let unreachable = planner.inputs.peers.get(name).filter(|it| is_lost && !it.member.is_reachable());
             let member = MemberCluster {
-                cluster: Arc::new(ClusterInfo::deserialize(&cluster).unwrap()),
+                cluster: Arc::new(Cluster::deserialize(&cluster).unwrap()),
                 since: unreachable.map_or_else(|| rest.env().clock.now(), |peer| peer.member.since),
                 client: rest.kube().clone(),
                 reach: if is_lost { Reach::Unreachable } else { Reach::Reachable },
@@ -118,7 +119,7 @@ impl Lab {
                 (false, true) => Health::Stable,
                 (false, false) => Health::Reachable,
             };
-            candidates.push(Candidate::of(&member.cluster, health));
+            candidates.push(Candidate::new(&member.cluster, health));
             planner.follow_member(name, &member);
             planner.follow_strain(name, self.strains.get(name).cloned().unwrap_or_default());
         }
@@ -149,8 +150,7 @@ impl Lab {
         };
         let clock = planner.inputs.hub.rest.env().clock.clone();
         let end = clock.now() + time;
-        planner.fetch = crate::fetch::anonymous(Arc::clone(&self.fetch));
-        planner.inputs.is_upgraded = self.is_upgraded;
+        planner.fetch = Arc::clone(&self.fetch);
         while clock.now() < end {
             self.show_members(&mut planner);
             planner.check_moves();

@@ -279,8 +279,10 @@ async fn a_check_holds_its_stage_and_one_that_never_answers_fails_it() {
     let mut lab = shop(staged(json!({"check": {"url": "http://$(CLUSTER).example/up"}}))).await;
     let code = Arc::new(AtomicU16::new(0));
     let answer = Arc::clone(&code);
-    lab.fetch = Arc::new(move |url, _| match answer.load(Ordering::Relaxed) {
-        code if code > 0 && url == "http://eu.example/up" => Box::pin(std::future::ready(Ok((code, "".into())))),
+    lab.fetch = Arc::new(move |request| match answer.load(Ordering::Relaxed) {
+        code if code > 0 && request.url == "http://eu.example/up" => {
+            Box::pin(std::future::ready(Ok((code, "".into()))))
+        }
         _ => Box::pin(std::future::pending()),
     });
     set_image(&lab, "web", "v2");
