@@ -140,7 +140,7 @@ fn position_of(name: &str) -> Option<(SnapshotPosition, &str)> {
     let (stem, extension) = name.split_once("Z.")?;
     let [index, revision, time] = fields(stem)?;
     let (index, revision) = (index.parse().ok()?, Revision(revision.parse().ok()?));
-    Some((SnapshotPosition::new(index, revision, format!("{time}Z").parse().ok()?), extension))
+    Some((SnapshotPosition { index, revision, taken_at: format!("{time}Z").parse().ok()? }, extension))
 }
 
 /// An object of the log in a bucket. It sorts by its last entry, so that a listing can start at any index.
@@ -159,7 +159,7 @@ impl fmt::Display for Chunk {
 impl Chunk {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let [last, first, checksum] = fields(name.strip_suffix(".log")?)?;
-        let last = LogMark::new(last.parse().ok()?, u64::from_str_radix(checksum, 16).ok()?);
+        let last = LogMark { index: last.parse().ok()?, checksum: u64::from_str_radix(checksum, 16).ok()? };
         Some(Self { first: first.parse().ok()?, last })
     }
 }
@@ -195,7 +195,7 @@ mod tests {
     fn listed(series: &Series, files: &[(u64, &str)]) -> Vec<Backup> {
         let file = |(index, extension): &(u64, &str)| {
             let taken_at = "2026-01-02T03:04:05.6Z".parse().unwrap();
-            let path = series.file(SnapshotPosition::new(*index, Revision(7), taken_at), extension);
+            let path = series.file(SnapshotPosition { index: *index, revision: Revision(7), taken_at }, extension);
             File { name: path.rsplit('/').next().unwrap().to_owned(), bytes: 10, modified: taken_at }
         };
         backups(series, files.iter().map(file).collect())
@@ -210,14 +210,14 @@ mod tests {
         let [found] = &listed(&series(1), &[(5, "snapshot.0"), (5, "snapshot.1"), (5, MANIFEST)])[..] else { panic!() };
         assert!(found.file(MANIFEST).ends_with("/snapshots/00000000000000000005-7-20260102T030405.600Z.manifest"));
         assert_eq!((found.bytes, found.completed_at.is_some(), found.verified_at), (20, true, None));
-        let chunk = Chunk { first: 4, last: LogMark::new(9, u64::MAX) };
+        let chunk = Chunk { first: 4, last: LogMark { index: 9, checksum: u64::MAX } };
         assert_eq!(Chunk::parse(&chunk.to_string()), Some(chunk));
     }
 
     #[test]
     fn overlaps_are_skipped_and_gaps_found() {
         let follow = |ranges: &[(u64, u64)], next, through| {
-            let chunk = |(first, index): &(u64, u64)| Chunk { first: *first, last: LogMark::new(*index, 0) };
+            let chunk = |(first, index): &(u64, u64)| Chunk { first: *first, last: LogMark { index: *index, checksum: 0 } };
             let (taken, gap) = contiguous(&ranges.iter().map(chunk).collect::<Vec<_>>(), next, through);
             (taken.iter().map(|chunk| chunk.last.index).collect::<Vec<_>>(), gap)
         };

@@ -84,7 +84,7 @@ pub(crate) fn append_series(
     let present: BTreeSet<&Bytes> = later.iter().map(|version| &version.key).collect();
 
     let deleted = latest.iter().filter(|(key, value)| value.is_some() && !present.contains(key));
-    versions.extend(deleted.map(|(key, _)| Version::new(key.clone(), None, revision, None)));
+    versions.extend(deleted.map(|(key, _)| Version { key: key.clone(), value: None, revision, at: None }));
     versions.extend(later.into_iter().filter(|new| new.at.is_some() || latest.get(&new.key) != Some(&new.value)));
 
     let bytes: usize = versions.iter().map(size).sum();
@@ -149,7 +149,7 @@ impl<'a> Collector<'a> {
         }
         // A value is a slice of a whole block, which it would keep in memory.
         let (key, value) = (Bytes::copy_from_slice(&version.key), version.value.as_deref().map(Bytes::copy_from_slice));
-        let version = Version::new(key, value, version.revision, version.at);
+        let version = Version { key, value, revision: version.revision, at: version.at };
         self.bytes += size(&version);
         let is_later = version.at.is_some_and(|at| at.as_second() >= self.query.when.time().as_second());
         let has_begun = is_later || !self.changes.is_empty() || !self.summary.is_empty();
@@ -193,7 +193,7 @@ mod tests {
         let mut collector = Collector::new(&query);
         for (number, (key, is_put)) in (1_u32..).zip(writes) {
             let (revision, at) = (Revision(number.into()), Timestamp::from_second(number.into()).ok());
-            collector.take(Version::new(Bytes::from(*key), is_put.then(Bytes::new), revision, at));
+            collector.take(Version { key: Bytes::from(*key), value: is_put.then(Bytes::new), revision, at });
         }
         collector.finish().unwrap().into_iter().map(|found| Version::try_from(found).unwrap().revision.0).collect()
     }
@@ -212,7 +212,7 @@ mod tests {
         let version = |(number, word): (u32, &str)| {
             let mut parts = word.split('=').map(|part| Bytes::from(part.to_owned()));
             let at = Timestamp::from_second(number.into()).ok().filter(|_| number > untimed);
-            Version::new(parts.next().unwrap(), parts.next(), Revision(number.into()), at)
+            Version { key: parts.next().unwrap(), value: parts.next(), revision: Revision(number.into()), at }
         };
         (1..).zip(words.split_whitespace()).map(version).collect()
     }

@@ -135,7 +135,7 @@ impl Repository {
             let (folder, end) = self.fetch_log(backup, later.unwrap_or(u64::MAX), keys, scratch).await?;
             end.expect(until, later, series.latest.position.index)?;
             let (cluster, position) = (backup.cluster().to_owned(), backup.position);
-            let log = LogSpan::new(folder, end.index, until);
+            let log = LogSpan { folder, through: end.index, until };
             return Ok(Prepared { cluster, snapshot, position, log, setup, warnings, sha256 });
         }
         bail!("{}; `quorate snapshot list` shows earlier backups, which --to-time chooses", warnings.join("; "))

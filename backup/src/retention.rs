@@ -80,7 +80,7 @@ mod tests {
     fn taken(minutes: u64) -> Backup {
         let time = "2026-06-01T00:00:00Z".parse::<Timestamp>().unwrap() + Duration::from_mins(minutes);
         Backup {
-            position: SnapshotPosition::new(minutes, Revision(minutes), time),
+            position: SnapshotPosition { index: minutes, revision: Revision(minutes), taken_at: time },
             bytes: 1,
             verified_at: Some(time),
             completed_at: Some(time),

@@ -96,7 +96,7 @@ impl Job {
             replay: None,
         };
         let until = self.query.as_ref().map_or(Until::End, Query::until);
-        let span = LogSpan::new(self.log.clone(), self.through, until);
+        let span = LogSpan { folder: self.log.clone(), through: self.through, until };
         let mut collector = self.query.as_ref().map(Collector::new);
         let mut observe = collector.as_mut().map(|collector| |version| collector.take(version));
         let observer = observe.as_mut().map(|observe| observe as Observer<'_>);
@@ -131,7 +131,7 @@ impl Job {
         match serde_json::from_slice(&answer)
             .map_err(|_| anyhow!("the process of the trial restore ended with {status}"))?
         {
-            Answer::Restored { index, hash, found } => Ok((StateDigest::new(index, hash), found)),
+            Answer::Restored { index, hash, found } => Ok((StateDigest { index, hash }, found)),
             Answer::Damaged(why) => Err(Damaged(why).into()),
             Answer::Failed(why) => Err(anyhow!(why)),
         }

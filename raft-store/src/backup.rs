@@ -1,6 +1,6 @@
 //! Backups: the state as a file, a log of all that came after it, and a store made of both.
 //!
-//! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore_sealed`] (what is the same in the new
+//! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore()`] (what is the same in the new
 //! store, and what must not be), `replay` (archived entries through the same apply code). While a store runs, its leader
 //! keeps the archive (`archiver`, `segment`) and takes snapshots by the clock (`schedule`). After a lost quorum, [`Survivor`] reads a
 //! stopped member's directory. [`import`] and [`export`] exchange keys with other stores. A caller that keeps backups
@@ -51,7 +51,7 @@ pub use landing::Landing;
 pub(crate) use metrics::Metrics;
 pub use replay::{LogSpan, Observer, Replay, Until, Version};
 pub use report::BackupReport;
-pub use restore::{BUMP_REVISION, Restore, Restored, restore_sealed, restore_span};
+pub use restore::{BUMP_REVISION, Restore, Restored, restore, restore_span};
 pub(crate) use save::{Contents, Source};
 pub use save::{Snapshot, SnapshotPosition};
 pub use schedule::Schedule;
@@ -59,8 +59,6 @@ pub(crate) use schedule::Scheduler;
 pub use sealed::FindKey;
 pub use survivor::Survivor;
 
-#[expect(deprecated, reason = "keeps the released path")]
-pub use crate::compat::restore;
 use crate::model::Revision;
 use file::{Next, Reader};
 

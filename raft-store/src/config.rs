@@ -19,10 +19,8 @@ pub struct Config {
     pub name: String,
     pub zone: String,
     pub data_dir: PathBuf,
-    /// Where to listen for the other members; not used by a lone member that has none.
-    pub peer_listen: Option<SocketAddr>,
-    /// Where else to listen for them.
-    pub peer_listen_also: Vec<SocketAddr>,
+    /// Where to listen for the other members; a lone member needs no address.
+    pub peer_listen: Vec<SocketAddr>,
     /// `host:port` under which the other members reach this one.
     pub peer_advertise: String,
     /// `host:port` of this member's API server, told to the other members.
@@ -67,8 +65,7 @@ impl Config {
             name: name.to_owned(),
             zone: String::new(),
             data_dir: data_dir.into(),
-            peer_listen: None,
-            peer_listen_also: Vec::new(),
+            peer_listen: Vec::new(),
             peer_advertise: String::new(),
             api_advertise: String::new(),
             client_urls: Vec::new(),
@@ -125,7 +122,7 @@ impl Config {
         if members.len() < 2 && self.witness {
             return fail("a witness serves no clients, so it cannot be a cluster's only member".to_owned());
         }
-        if members.len() > 1 && matches!(self.network, Network::Grpc) && self.peer_listen.is_none() {
+        if members.len() > 1 && matches!(self.network, Network::Grpc) && self.peer_listen.is_empty() {
             return fail("a member among several needs an address to listen on for the others".to_owned());
         }
         if self.timers.election_min <= self.timers.heartbeat || self.timers.election_max <= self.timers.election_min {

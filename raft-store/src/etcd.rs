@@ -45,7 +45,6 @@ use crate::store::Store;
 pub use alarms::alarms;
 use proto::etcdserverpb as pb;
 use proto::quorate::etcd::v1 as command;
-#[doc(hidden)]
 pub use shares::{Share, Shares};
 use token::Tokens;
 pub use unary::Unary;

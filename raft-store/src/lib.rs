@@ -72,7 +72,6 @@ pub mod backup;
 #[cfg(feature = "seeded-bugs")]
 pub mod bugs;
 mod cluster;
-mod compat;
 mod config;
 mod disk;
 mod error;
@@ -92,6 +91,7 @@ mod store;
 pub use cluster::membership::MemberError;
 pub use cluster::membership::zones::{NO_ZONE, zone_warning};
 pub use cluster::peer::link::Network;
+pub use cluster::peer::simulated::PartialFault;
 pub use cluster::peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
 pub use config::Config;
 pub use disk::directory::expect_no_etcd_data;
@@ -111,10 +111,8 @@ pub use state::encryption::{
 };
 pub use state::mvcc::scan::{Scan, Scanned, Visitor};
 pub use state::watch::{Batch, Facet, Watcher};
-pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus};
+pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus, VirtualIpReport};
 pub use store::Store;
-#[doc(hidden)]
-pub use {cluster::peer::simulated::PartialFault, status::VirtualIpReport};
 
 /// What this version can do; members agree on the lowest among them.
 pub const FEATURE_LEVEL: u32 = 9;

@@ -118,13 +118,8 @@ pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts
 
 async fn open_once(config: Config, env: Env, scope: &Scope) -> Result<Option<Parts>, OpenError> {
     let scope = scope.child("store");
-    let listening = match (&config.network, config.peer_listen) {
-        (Network::Grpc, Some(address)) => {
-            let addresses: Vec<_> = std::iter::once(address).chain(config.peer_listen_also.iter().copied()).collect();
-            Some((addresses, config.peer_tls.clone()))
-        }
-        (Network::Grpc, None) | (Network::Simulated(_), _) => None,
-    };
+    let listens = matches!(config.network, Network::Grpc) && !config.peer_listen.is_empty();
+    let listening = listens.then(|| (config.peer_listen.clone(), config.peer_tls.clone()));
     let disks = Disks::open(&config, &env.random).await?;
     let (lane, pools) = (disks.lane.clone(), disks.pools());
     let links = make_links(&config, &env, &lane).await;

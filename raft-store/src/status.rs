@@ -64,7 +64,6 @@ pub struct MemberStatus {
 
 /// What a member last reported about its distances, its timers and its progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberTiming {
     /// To each other member that has answered it.
     pub round_trips: BTreeMap<MemberId, Duration>,
@@ -94,7 +93,6 @@ impl MemberTiming {
 }
 
 /// One member's state of the virtual IP.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VirtualIpReport {
     pub address: String,

@@ -201,7 +201,7 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         return from_backups::run(flags, &wanted, &data_dir);
     }
     let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {
-        Ok(backup::restore_sealed(&wanted, find, sealing, &Env::real().random)?)
+        Ok(backup::restore(&wanted, find, sealing, &Env::real().random)?)
     })?;
     Ok(restored(&data_dir, &name, &made) + pki_hint(&data_dir))
 }

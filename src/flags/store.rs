@@ -403,7 +403,7 @@ mod tests {
         let store = told(&[]);
         let config = store.config().unwrap();
         assert_eq!(config.name, "default");
-        assert!(config.peer_listen.is_some_and(|listen| listen.port() == 2380), "others may join");
+        assert!(config.peer_listen.first().is_some_and(|listen| listen.port() == 2380), "others may join");
         assert_eq!(
             (config.peer_advertise.as_str(), config.client_urls),
             ("localhost:2380", vec!["http://localhost:2379".to_owned()])
@@ -433,7 +433,7 @@ mod tests {
         let list = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
         let own = ["--listen-peer-urls=http://127.0.0.1:1", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
         let config = told(&[list, "--name=a", own[0], own[1]]).config().unwrap();
-        assert_eq!((config.initial_members.len(), config.peer_listen), (3, Some("127.0.0.1:1".parse().unwrap())));
+        assert_eq!((config.initial_members.len(), config.peer_listen), (3, vec!["127.0.0.1:1".parse().unwrap()]));
         let text = refused(&[list, "--name=d"]);
         assert_eq!(text, "--name d is not one of --initial-cluster (a, b, c)");
         let (listed, told) = ("b=http://127.0.0.1:2", "--initial-advertise-peer-urls=http://127.0.0.1:1");
@@ -471,7 +471,7 @@ mod tests {
         let config = store.config().unwrap();
         assert_eq!(config.initial_members["a"], "127.0.0.1:1");
         assert_eq!(
-            [config.peer_listen.unwrap(), config.peer_listen_also[0]].map(|at| at.ip().to_string()),
+            [config.peer_listen[0], config.peer_listen[1]].map(|at| at.ip().to_string()),
             ["127.0.0.1", "127.0.0.2"]
         );
         assert_eq!(store.warnings().unwrap(), ["of the peer URLs of a only the first is used: http://127.0.0.1:1"]);
@@ -485,7 +485,7 @@ mod tests {
     fn a_lone_member_says_where_nobody_can_join_it() {
         let store = told(&["--listen-peer-urls=http://127.0.0.1:2380,http://0.0.0.0:2381"]);
         let config = store.config().unwrap();
-        assert_eq!((config.peer_listen.unwrap().port(), config.peer_listen_also.len()), (2380, 0));
+        assert_eq!((config.peer_listen[0].port(), config.peer_listen.len()), (2380, 1));
         let warnings = store.warnings().unwrap();
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(

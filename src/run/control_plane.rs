@@ -536,7 +536,7 @@ pub(crate) fn store_config(
     });
     Ok(StoreConfig {
         zone: membership.zone.clone(),
-        peer_listen: membership.listen_peer,
+        peer_listen: membership.listen_peer.into_iter().collect(),
         peer_advertise: advertised.or(membership.listen_peer.map(|a| a.to_string())).unwrap_or_default(),
         api_advertise: if membership.witness { String::new() } else { membership.advertise.to_string() },
         client_urls: if membership.witness { Vec::new() } else { flags.etcd.advertised() },

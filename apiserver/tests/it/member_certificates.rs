@@ -34,7 +34,7 @@ struct Member {
 impl Member {
     async fn open(&self, all: &BTreeMap<String, String>, env: &Env) -> Store {
         let config = Config {
-            peer_listen: Some(self.address),
+            peer_listen: vec![self.address],
             peer_advertise: self.address.to_string(),
             initial_members: all.clone(),
             peer_tls: Some(self.tls.clone()),

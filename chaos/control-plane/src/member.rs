@@ -199,7 +199,7 @@ impl Member {
             replay: None,
         };
         let restored =
-            backup::restore_sealed(&restore, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &self.random)?;
+            backup::restore(&restore, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &self.random)?;
         disk.set_slow(USUAL_SYNC, self.random.clone());
         *self.disk.lock() = disk;
         Ok(restored)

@@ -48,7 +48,7 @@ fn config(env: &Env) -> Result<Config> {
     let key = read_to_string(flag("--peer-key-file")?)?;
 
     Ok(Config {
-        peer_listen: Some(url("--listen-peer-urls")?.address.parse()?),
+        peer_listen: vec![url("--listen-peer-urls")?.address.parse()?],
         peer_advertise: url("--initial-advertise-peer-urls")?.address,
         peer_tls: Some(PeerIdentity::new(&ca, &certificate, &key, &env.clock)?.into()),
         initial_members,

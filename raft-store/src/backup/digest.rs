@@ -8,17 +8,10 @@ use crate::state::mvcc;
 
 /// The keys, counters and expiries of a store after one entry of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StateDigest {
     pub index: u64,
     /// SHA-256. It is compared within one version only, and never stored.
     pub hash: [u8; 32],
-}
-
-impl StateDigest {
-    pub fn new(index: u64, hash: [u8; 32]) -> Self {
-        Self { index, hash }
-    }
 }
 
 /// Gives up when `is_cancelled` says so.

@@ -29,17 +29,12 @@ impl BackupKey {
 
 /// Identifies an entry. A store whose directory was put back reuses indexes, and then the checksum differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogMark {
     pub index: u64,
     pub checksum: u64,
 }
 
 impl LogMark {
-    pub fn new(index: u64, checksum: u64) -> Self {
-        Self { index, checksum }
-    }
-
     fn of(entry: &ArchivedEntry) -> Self {
         let position = entry.position.unwrap_or_default();
         let body = entry.body.as_deref().unwrap_or_default();
@@ -55,7 +50,6 @@ impl LogMark {
 
 /// Consecutive committed entries.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Excerpt {
     /// To be appended to [`segment_start`], or to the previous excerpt.
     pub bytes: Bytes,
@@ -81,7 +75,6 @@ pub fn segment_start(cluster_id: &str, now: Timestamp) -> Bytes {
 
 /// How far a folder of segments can be read without a gap.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Reach {
     pub last: Option<LogMark>,
     /// When the last entry that carries a time was proposed.

@@ -119,7 +119,6 @@ impl Import<'_> {
 
 /// One item of a snapshot. Users and leases come before keys.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Exported {
     /// The name of a user of the etcd API.
     EtcdUser(String),

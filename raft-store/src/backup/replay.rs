@@ -43,7 +43,6 @@ pub enum Until {
 
 /// A part of the log in a folder of segments.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LogSpan {
     pub folder: PathBuf,
     /// The last entry that is read.
@@ -51,15 +50,8 @@ pub struct LogSpan {
     pub until: Until,
 }
 
-impl LogSpan {
-    pub fn new(folder: PathBuf, through: u64, until: Until) -> Self {
-        Self { folder, through, until }
-    }
-}
-
 /// A key's value in a snapshot, or a change of it in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Version {
     pub key: Bytes,
     /// None if the key was deleted.
@@ -67,12 +59,6 @@ pub struct Version {
     pub revision: Revision,
     /// When it was written, to the second; none for what the snapshot has.
     pub at: Option<Timestamp>,
-}
-
-impl Version {
-    pub fn new(key: Bytes, value: Option<Bytes>, revision: Revision, at: Option<Timestamp>) -> Self {
-        Self { key, value, revision, at }
-    }
 }
 
 /// Receives every key of a snapshot, and then every change in the order of the log.

@@ -6,7 +6,6 @@ use crate::cluster::peer::proto;
 
 /// What a member reports about one destination of its backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BackupReport {
     /// A directory or a URL.
     pub destination: String,

@@ -70,7 +70,7 @@ pub struct Restored {
 
 /// Make a member's store; after an error nothing is there that was not before. Blocks its thread. `find` gives the keys
 /// of sealed backups; with `sealing`, the directory is sealed from its first byte.
-pub fn restore_sealed(
+pub fn restore(
     restore: &Restore,
     find: FindKey<'_>,
     sealing: &Sealing,
@@ -91,7 +91,7 @@ pub fn restore_sealed(
     })
 }
 
-/// As [`restore_sealed`], with the log of `span` in the place of `restore.replay`. Also returns the digest of the state that
+/// As [`restore`], with the log of `span` in the place of `restore.replay`. Also returns the digest of the state that
 /// was reached, before its revisions were raised.
 pub fn restore_span(
     restore: &Restore,

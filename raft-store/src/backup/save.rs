@@ -72,7 +72,6 @@ pub struct Snapshot {
 
 /// Where in a store's history a snapshot stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct SnapshotPosition {
     /// The last entry of the log that it includes.
     pub index: u64,
@@ -81,10 +80,6 @@ pub struct SnapshotPosition {
 }
 
 impl SnapshotPosition {
-    pub fn new(index: u64, revision: Revision, taken_at: Timestamp) -> Self {
-        Self { index, revision, taken_at }
-    }
-
     /// Read from the first piece of a [`Snapshot`].
     pub fn of(first_piece: &[u8]) -> Option<Self> {
         let header = super::file::header_in(first_piece)?;

@@ -120,7 +120,6 @@ impl Survivor {
     }
 
     /// Every command of the etcd API in the log, without resent copies. `None` if the log was truncated.
-    #[doc(hidden)]
     pub fn etcd_commands(&self) -> Result<Option<Vec<etcd::Command>>, BackupError> {
         Ok(etcd_commands::read(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))?)
     }
@@ -139,7 +138,7 @@ impl Survivor {
         landing.finish()
     }
 
-    /// Make a member of a new cluster, as [`restore_sealed`](super::restore_sealed) does from a snapshot; `snapshot` and `replay` of
+    /// Make a member of a new cluster, as [`restore`](super::restore()) does from a snapshot; `snapshot` and `replay` of
     /// `wanted` are not used. No two recoveries can form one cluster, because their logs may differ.
     pub fn recover(&self, wanted: &Restore, sealing: &Sealing, random: &Random) -> Result<Restored, BackupError> {
         restore::create(wanted, sealing, random, &mut |target| {

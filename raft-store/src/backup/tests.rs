@@ -14,7 +14,7 @@ use crate::disk::{Family, StateDisk};
 use crate::model::{Consistency, Delta, Numbering, Op, Range, Seconds, Transaction};
 use crate::proto::etcd::etcdserverpb::LeaseGrantRequest;
 use crate::proto::etcd::quorate::etcd::v1 as etcd;
-use crate::{Config, Disk, SimulatedDisk, Store};
+use crate::{Config, Disk, Sealing, SimulatedDisk, Store};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -85,8 +85,7 @@ fn restored(
         bump_revision,
         replay,
     };
-    #[expect(deprecated, reason = "the released function must keep working")]
-    let restored = restore(&wanted, &Random::seeded(7))?;
+    let restored = restore(&wanted, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &Random::seeded(7))?;
     Ok((disk, restored))
 }
 

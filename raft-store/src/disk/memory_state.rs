@@ -59,13 +59,11 @@ impl SimulatedDisk {
     }
 
     /// How many point reads and range scans the state has served.
-    #[doc(hidden)]
     pub fn reads(&self) -> u64 {
         self.state.reads.load(Ordering::Relaxed)
     }
 
     /// The bytes of all keys and values that were written to the log and to the state.
-    #[doc(hidden)]
     pub fn bytes_written(&self) -> u64 {
         self.log.bytes_written() + self.state.bytes_written.load(Ordering::Relaxed)
     }

@@ -6,12 +6,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// Has entries only for clients that hold something. Clones share the counts.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Shares(Arc<Mutex<BTreeMap<String, usize>>>);
 
 /// One unit, until it is dropped.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Share {
     shares: Shares,

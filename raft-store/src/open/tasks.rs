@@ -97,7 +97,7 @@ impl Parts {
     pub(super) async fn form(&self, joins: bool) -> Result<Formed, OpenError> {
         let others = self.group.places().into_iter().filter(|place| place.id != self.id);
         let others: Vec<String> = others.map(|place| place.name).collect();
-        if matches!(self.config.network, Network::Grpc) && self.config.peer_listen.is_none() && !others.is_empty() {
+        if matches!(self.config.network, Network::Grpc) && self.config.peer_listen.is_empty() && !others.is_empty() {
             return Err(OpenError::NotListening { path: self.config.data_dir.clone(), others: others.join(", ") });
         }
         let forming = Forming {

@@ -9,14 +9,12 @@ use crate::status::{MemberId, VirtualIpReport};
 
 impl Store {
     /// Why clients should prefer another member. It may still serve reads: see [`Store::is_ready`].
-    #[doc(hidden)]
     pub fn problem(&self) -> Option<String> {
         self.0.readiness.problem()?;
         self.problems().remove(&self.0.id)
     }
 
     /// The same for each live member that has one.
-    #[doc(hidden)]
     pub fn problems(&self) -> BTreeMap<MemberId, String> {
         let members = self.live_members();
         let paths = broken_paths(&members);
@@ -33,7 +31,6 @@ impl Store {
     }
 
     /// One line for each member that is not ready, for each other broken path, and for a virtual IP that no member holds.
-    #[doc(hidden)]
     pub fn health_warnings(&self) -> Vec<String> {
         let members = self.live_members();
         let problems = self.problems();
@@ -47,38 +44,32 @@ impl Store {
     }
 
     /// The names of the live members that the member `name` cannot call.
-    #[doc(hidden)]
     pub fn unreachable_from(&self, name: &str) -> Vec<String> {
         broken_paths(&self.live_members()).into_iter().filter(|path| path.from == name).map(|path| path.to).collect()
     }
 
     /// Names the live members whose API port accepts no connection from this one.
-    #[doc(hidden)]
     pub fn report_unreachable_apis(&self, members: Vec<MemberId>) {
         self.0.members.update_own(|own| own.unreachable_apis = members);
     }
 
     /// Whether this member leads, a quorum answers it, and it serves requests.
-    #[doc(hidden)]
     pub fn is_serving_leader(&self) -> bool {
         self.0.leader.is_self() && self.0.elections.leads_with_quorum() && self.is_ready()
     }
 
     /// While there is a reason, a member without one leads instead, if any can.
-    #[doc(hidden)]
     pub fn decline_leadership(&self, reason: Option<String>) {
         *self.0.elections.progress.declined.lock() = reason;
     }
 
     /// The other members get the report with the next handshake.
-    #[doc(hidden)]
     pub fn set_virtual_ip(&self, report: VirtualIpReport) {
         self.0.metrics.virtual_ip_held.with_label_values(&[&report.address]).set(report.held.into());
         self.0.members.update_own(|own| own.virtual_ip = Some(report.into()));
     }
 
     /// The reports of this member and the other live ones, by member name.
-    #[doc(hidden)]
     pub fn virtual_ips(&self) -> Vec<(String, VirtualIpReport)> {
         self.live_members().into_iter().filter_map(|member| Some((member.name, member.virtual_ip?.into()))).collect()
     }

@@ -17,7 +17,7 @@ use crate::support::{Group, PATIENCE, create, eventually, in_memory, metric, ope
 use crate::tls_members::{Members, open_all};
 
 fn restore(wanted: &Restore, random: &Random) -> Result<Restored, BackupError> {
-    backup::restore_sealed(wanted, &|_, _| Err("no keys were given".to_owned()), &Sealing::default(), random)
+    backup::restore(wanted, &|_, _| Err("no keys were given".to_owned()), &Sealing::default(), random)
 }
 
 /// What a lone member in memory is to be made of.

@@ -130,7 +130,7 @@ async fn a_port_in_use_is_told_and_leaves_nothing_behind() {
     let directory = tempfile::tempdir().unwrap();
     let address = unused_address();
     let taken = TcpListener::bind(address).unwrap();
-    let config = Config { peer_listen: Some(address), ..Config::single("a", directory.path()) };
+    let config = Config { peer_listen: vec![address], ..Config::single("a", directory.path()) };
     let error = refused(config.clone()).await;
     assert!(matches!(error, OpenError::Listen { .. }), "{error}");
     assert!(error.to_string().contains("--listen-peer"), "{error}");

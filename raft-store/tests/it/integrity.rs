@@ -127,7 +127,7 @@ fn on_disks(directory: &Path) -> Vec<Config> {
     let members: BTreeMap<_, _> = members.collect();
     let config = |(name, address): (&&str, &SocketAddr)| Config {
         initial_members: members.clone(),
-        peer_listen: Some(*address),
+        peer_listen: vec![*address],
         checkpoint_log_bytes: 64 << 10,
         ..Config::single(name, directory.join(name))
     };

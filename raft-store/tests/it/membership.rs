@@ -123,7 +123,7 @@ async fn a_member_joins_over_mutual_tls_and_another_moves() {
     stores.remove("b").unwrap().close().await;
     a.move_member(id(&a, "b"), &members.list["elsewhere"]).await.unwrap();
     let elsewhere = members.list["elsewhere"].parse().unwrap();
-    let moved = Config { peer_listen: Some(elsewhere), ..told(&three, "b") };
+    let moved = Config { peer_listen: vec![elsewhere], ..told(&three, "b") };
     stores.insert("b", try_open(moved).await.unwrap());
     eventually("it is found", async || member(&a, "b").is_some_and(|member| member.alive)).await;
     a.commit(create("after", "x")).await.unwrap();

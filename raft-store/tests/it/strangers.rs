@@ -28,7 +28,7 @@ async fn refused(config: Config) -> OpenError {
 
 /// In the place of a member: whoever asks it hears nothing.
 async fn mute(members: &Members, name: &str) -> TcpListener {
-    TcpListener::bind(members.config(name).peer_listen.unwrap()).await.unwrap()
+    TcpListener::bind(members.config(name).peer_listen[0]).await.unwrap()
 }
 
 /// A member that waits for others to form a group with.

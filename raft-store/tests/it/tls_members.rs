@@ -64,7 +64,7 @@ impl Members {
         let address: SocketAddr = self.list[name].parse().unwrap();
         Config {
             zone: format!("zone-{name}"),
-            peer_listen: Some(address),
+            peer_listen: vec![address],
             peer_advertise: address.to_string(),
             api_advertise: format!("{name}:6443"),
             initial_members: self.list.clone(),

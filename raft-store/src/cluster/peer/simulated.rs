@@ -33,7 +33,6 @@ pub struct LinkFaults {
 }
 
 /// A fault that leaves a member's process and Raft thread running.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartialFault {
     /// Connections to it are dropped; its own work.
@@ -143,7 +142,6 @@ impl SimulatedNetwork {
     }
 
     /// Gives the member at `address` this fault in place of its last one.
-    #[doc(hidden)]
     pub fn impair(&self, address: &str, fault: Option<PartialFault>) {
         let mut links = self.0.lock();
         links.impaired.remove(address);
@@ -154,7 +152,6 @@ impl SimulatedNetwork {
     }
 
     /// While they are held, the answers to a member's calls and streams wait in order, as in its sockets.
-    #[doc(hidden)]
     pub fn hold_answers(&self, address: &str, held: bool) {
         let mut links = self.0.lock();
         links.holding.remove(address);
