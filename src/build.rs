@@ -45,7 +45,10 @@ fn stamp() -> Option<(String, String)> {
 
     // Committing the changes touches no file, but a package must name that commit.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
-        println!("cargo::rerun-if-changed={}", git(&["rev-parse", "--path-format=absolute", "--git-path", "logs/HEAD"])?);
+        println!(
+            "cargo::rerun-if-changed={}",
+            git(&["rev-parse", "--path-format=absolute", "--git-path", "logs/HEAD"])?
+        );
     }
     Some((format!("{commit}-dirty"), date.to_owned()))
 }

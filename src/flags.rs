@@ -34,7 +34,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use ipnet::{IpNet, Ipv4Net};
 use quorate_api::validate;
-use quorate_apiserver::admission::node_may_label;
+use quorate_apiserver_admission::node_may_label;
 
 const HTTPS: &str = "https://";
 /// Nobody waits or keeps anything longer, and clocks can still add it.

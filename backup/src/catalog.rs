@@ -217,7 +217,8 @@ mod tests {
     #[test]
     fn overlaps_are_skipped_and_gaps_found() {
         let follow = |ranges: &[(u64, u64)], next, through| {
-            let chunk = |(first, index): &(u64, u64)| Chunk { first: *first, last: LogMark { index: *index, checksum: 0 } };
+            let chunk =
+                |(first, index): &(u64, u64)| Chunk { first: *first, last: LogMark { index: *index, checksum: 0 } };
             let (taken, gap) = contiguous(&ranges.iter().map(chunk).collect::<Vec<_>>(), next, through);
             (taken.iter().map(|chunk| chunk.last.index).collect::<Vec<_>>(), gap)
         };

@@ -114,7 +114,7 @@ impl TryFrom<Found> for Version {
     fn try_from(Found { key, value, revision, second }: Found) -> anyhow::Result<Self> {
         let bytes = |text: String| STANDARD.decode(text).map(Bytes::from);
         let at = second.map(Timestamp::from_second).transpose()?;
-        Ok(Self::new(bytes(key)?, value.map(bytes).transpose()?, Revision(revision), at))
+        Ok(Self { key: bytes(key)?, value: value.map(bytes).transpose()?, revision: Revision(revision), at })
     }
 }
 

@@ -33,7 +33,7 @@ pub struct Cluster {
     pub(crate) status: Status,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Metadata {
     pub name: String,
@@ -109,7 +109,7 @@ pub(crate) enum DeletionPolicy {
     Delete,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Status {
     pub conditions: Vec<Condition>,
@@ -130,7 +130,7 @@ pub(crate) struct Status {
 }
 
 /// Quantities, as in a Node's status.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Resources {
     pub cpu: String,

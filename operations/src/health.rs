@@ -15,10 +15,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use quorate_apiserver::Identity;
-use quorate_apiserver::join::{MemberHooks, STATUS_PATH};
-use quorate_apiserver::pki::{Pki, client_certificate};
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_pki::{Pki, client_certificate};
+use quorate_apiserver_server::join::{MemberHooks, STATUS_PATH};
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Scope, blocking};
 use quorate_raft_store::MemberId;
 use quorate_reflector::client::{Client, Resource, items, text};
@@ -185,7 +185,7 @@ impl Monitor {
     }
 
     async fn ask(&self, address: &str) -> anyhow::Result<Report> {
-        let leaf = self.pki.client(USER, Some(quorate_apiserver::identity::NODES))?;
+        let leaf = self.pki.client(USER, Some(quorate_apiserver_pki::identity::NODES))?;
         let file = Kubeconfig::from_yaml(&kubeconfig::render(&self.pki, address, USER, &leaf))?;
         let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
         (config.proxy_url, config.default_retry) = (None, false);

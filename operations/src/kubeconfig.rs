@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use kube::config::Kubeconfig;
 use quorate_api::kubeconfig::problem;
-use quorate_apiserver::pki::{Leaf, Pki, kubeconfig, write_private};
+use quorate_apiserver_pki::{Leaf, Pki, kubeconfig, write_private};
 use quorate_env::Env;
 
 pub const CLUSTER: &str = "quorate";

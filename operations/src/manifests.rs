@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_apiserver::Identity;
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::server::Server;
 use quorate_env::clock::Instant;
 use quorate_env::{Backoff, blocking};
 use quorate_reflector::client::{Client, Error};

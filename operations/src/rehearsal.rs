@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use quorate_apiserver::pki::{Pki, write_private};
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::{Pki, write_private};
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use serde::{Deserialize, Serialize};
 

@@ -20,7 +20,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// What `/quorate/v1/status` answers.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
     /// The member that answered.
@@ -77,7 +77,6 @@ pub struct Member {
     pub role: Role,
     #[serde(default)]
     pub witness: bool,
-    #[serde(default = "as_ever")]
     pub joined: bool,
     #[serde(default)]
     pub figures: Option<Figures>,
@@ -87,7 +86,7 @@ pub struct Member {
     /// The live members that it cannot call.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
-    /// None from earlier versions.
+    /// None while it starts.
     #[serde(default)]
     pub timing: Option<Timing>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -120,11 +119,6 @@ pub struct Timing {
     election_timeout: u64,
     pub ready: bool,
     applied_index: u64,
-}
-
-/// Members of earlier versions have all joined.
-fn as_ever() -> bool {
-    true
 }
 
 /// What part a member has in decisions.

@@ -9,6 +9,7 @@ pub(crate) mod lessor;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod membership_check;
+pub(crate) mod older_peer;
 pub(crate) mod peer;
 pub(crate) mod progress;
 pub(crate) mod propose;

@@ -36,6 +36,11 @@ pub enum OpenError {
     )]
     NewerLevel { path: PathBuf, found: u32, supported: u32 },
     #[error(
+        "member {peer} runs a release before 0.3.0 (feature level {level}), beside which this version does not work; either \
+         upgrade the members to 0.3.0 first, one at a time, or stop all members and then start them with this version"
+    )]
+    OlderPeer { peer: String, level: u32 },
+    #[error(
         "data directory {path} belongs to member {found}, but this member is named {name}; \
          start it with --name {found}, or with another --data-dir"
     )]

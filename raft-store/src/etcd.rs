@@ -36,6 +36,7 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 
+use crate::LOWEST_LEVEL;
 use crate::error::ReadError;
 pub use crate::limits::MAX_REQUEST_BYTES;
 pub use crate::proto::etcd as proto;
@@ -53,8 +54,6 @@ pub use unary::Unary;
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd-descriptors.bin"));
 /// The version of etcd whose API is served; clients choose by it what they ask for.
 pub const API_VERSION: &str = "3.6.0";
-/// Members below it could not apply what this API writes.
-const FEATURE_LEVEL: u32 = 3;
 /// What gRPC may add to a request that is within its bound; a longer message is not read at all.
 const REQUEST_OVERHEAD_BYTES: usize = 512 << 10;
 
@@ -68,7 +67,7 @@ pub fn stored_key(key: &str) -> Vec<u8> {
 pub struct Options {
     /// A request that changes something is at most so long.
     pub max_request_bytes: usize,
-    /// Operations in a branch of a transaction, and compares; at most [`crate::MAX_TRANSACTION_PARTS`], which is what
+    /// Operations in a branch of a transaction, and compares; at most [`crate::MAX_TXN_OPS`], which is what
     /// other members take.
     pub max_txn_ops: usize,
     /// A watch that asked for it is told its progress this often.
@@ -147,21 +146,10 @@ impl Etcd {
             .add_service(service!(proto::v3electionpb::election_server::ElectionServer))
     }
 
-    /// Resolves once all members can apply what this API writes.
-    pub async fn capable(&self) {
-        self.reaches(FEATURE_LEVEL).await;
-    }
-
     /// Resolves once the cluster has the id that every answer tells: a new one has yet to agree on it.
     async fn named(&self) {
         let mut scalars = self.store().0.machine.subscribe_scalars();
         scalars.wait_for(|scalars| scalars.cluster.is_some()).await.ok();
-    }
-
-    async fn reaches(&self, level: u32) {
-        let mut scalars = self.store().0.machine.subscribe_scalars();
-        // What ends the waiting otherwise is the store's end, which every request tells.
-        scalars.wait_for(|scalars| scalars.feature_level >= level).await.ok();
     }
 
     fn store(&self) -> &Store {
@@ -192,7 +180,6 @@ impl Etcd {
         command: command::command::Command,
         user: String,
     ) -> Result<(i64, command::reply::Reply), Status> {
-        let is_new = matches!(command, command::command::Command::Alarm(_));
         let command = command::Command { command: Some(command), user, ..command::Command::default() };
         let command = command.encode_to_vec();
         if command.len() > self.0.options.max_request_bytes {
@@ -201,9 +188,9 @@ impl Etcd {
         self.store().expect_quorum().map_err(|_who_is_missed| status::NO_LEADER)?;
         let parts = &self.store().0;
         let limit = parts.config.timers.commit_deadline;
-        let level = if is_new { crate::state::etcd::alarms::FEATURE_LEVEL } else { FEATURE_LEVEL };
-        let is_known = parts.machine.scalars().feature_level >= level;
-        if !is_known && parts.clock.timeout(limit, self.reaches(level)).await.is_err() {
+        // Below it, the command would be applied by the rules of an older release.
+        let has_risen = self.store().feature_level() >= LOWEST_LEVEL;
+        if !has_risen && parts.clock.timeout(limit, parts.machine.reaches_lowest_level()).await.is_err() {
             return Err(status::NOT_CAPABLE.into());
         }
         let reply = parts.committer.commit_etcd(command.into()).await.map_err(status::of_commit)?;

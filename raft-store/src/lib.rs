@@ -97,10 +97,7 @@ pub use config::Config;
 pub use disk::directory::expect_no_etcd_data;
 pub use disk::{Disk, SimulatedDisk};
 pub use error::{CommitError, DiskError, OpenError, ReadError, WatchEnd};
-pub use limits::{
-    LARGE_TRANSACTIONS_FROM_LEVEL, MAX_LARGE_TRANSACTION_BYTES, MAX_LARGE_TRANSACTION_PARTS, MAX_TRANSACTION_BYTES,
-    MAX_TRANSACTION_PARTS,
-};
+pub use limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_PARTS, MAX_TXN_OPS};
 pub use model::{
     Change, Compare, Consistency, Delta, Event, KeyValue, MAX_PAGE_BYTES, Numbering, Op, OpResult, Outcome, Page,
     Range, Revision, Seconds, Transaction, WatchRange, key_after, prefix_end,
@@ -111,11 +108,17 @@ pub use state::encryption::{
 };
 pub use state::mvcc::scan::{Scan, Scanned, Visitor};
 pub use state::watch::{Batch, Facet, Watcher};
-pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus, VirtualIpReport};
+pub use status::{
+    Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus, VirtualIpReport,
+};
 pub use store::Store;
 
 /// What this version can do; members agree on the lowest among them.
 pub const FEATURE_LEVEL: u32 = 9;
 
-/// While this key exists, no leader raises the cluster's feature level, so that older binaries can still be put back.
+/// The level of release 0.3.0. A member works beside no peer of a lower one, raises older data to it, and is ready only then.
+/// So only what applies old log entries asks for a level below it.
+pub const LOWEST_LEVEL: u32 = 9;
+
+/// While this key exists, no leader raises the feature level above [`LOWEST_LEVEL`], so that older binaries can still be put back.
 pub const LEVEL_HOLD_KEY: &str = "local/-/feature-level/hold";

@@ -6,39 +6,30 @@ use crate::disk::envelope::MAX_BODY_BYTES;
 use crate::error::CommitError;
 use crate::model::{Op, Transaction};
 
-/// Keys, values and names of one transaction, together.
-pub const MAX_TRANSACTION_BYTES: usize = 8 << 20;
+/// Keys, values and names of one transaction, together. It leaves a quarter of a log entry's body for the encoding and for the
+/// proposals that share the entry.
+pub const MAX_TRANSACTION_BYTES: usize = 12 << 20;
 /// Compares and operations of one transaction, together.
-pub const MAX_TRANSACTION_PARTS: usize = 4096;
+pub const MAX_TRANSACTION_PARTS: usize = 16_384;
 
-/// From this feature level on, the two limits below take the place of those above: every member then accepts such a
-/// transaction when it leads.
-pub const LARGE_TRANSACTIONS_FROM_LEVEL: u32 = 7;
-/// Leaves a quarter of a log entry's body for the encoding and for the proposals that share the entry.
-pub const MAX_LARGE_TRANSACTION_BYTES: usize = 12 << 20;
-pub const MAX_LARGE_TRANSACTION_PARTS: usize = 16_384;
-
+/// Operations in a branch of a transaction of the etcd API.
+pub const MAX_TXN_OPS: usize = 4096;
 /// The largest request of the etcd API: an entry of the log holds the request and what is around it.
 pub const MAX_REQUEST_BYTES: usize = MAX_BODY_BYTES - (1 << 20);
 
-pub(crate) fn check(transaction: &Transaction, feature_level: u32) -> Result<(), CommitError> {
-    let (max_bytes, max_parts) = if feature_level >= LARGE_TRANSACTIONS_FROM_LEVEL {
-        (MAX_LARGE_TRANSACTION_BYTES, MAX_LARGE_TRANSACTION_PARTS)
-    } else {
-        (MAX_TRANSACTION_BYTES, MAX_TRANSACTION_PARTS)
-    };
+pub(crate) fn check(transaction: &Transaction) -> Result<(), CommitError> {
     let deltas = transaction.then.iter().map(|op| match op {
         Op::Add { deltas, .. } => deltas.len(),
         Op::Put { .. } | Op::Delete { .. } => 0,
     });
     let count = transaction.compares.len() + transaction.then.len() + deltas.sum::<usize>();
-    if count > max_parts {
-        return Err(CommitError::TooMany { count, limit: max_parts });
+    if count > MAX_TRANSACTION_PARTS {
+        return Err(CommitError::TooMany { count, limit: MAX_TRANSACTION_PARTS });
     }
     let size = transaction.compares.iter().map(compare_size).sum::<usize>()
         + transaction.then.iter().map(op_size).sum::<usize>();
-    if size > max_bytes {
-        return Err(CommitError::TooLarge { size, limit: max_bytes });
+    if size > MAX_TRANSACTION_BYTES {
+        return Err(CommitError::TooLarge { size, limit: MAX_TRANSACTION_BYTES });
     }
     let mut changed = BTreeSet::new();
     for op in &transaction.then {
@@ -72,7 +63,7 @@ mod tests {
     use crate::model::Compare;
 
     #[test]
-    fn the_limits_rise_with_the_feature_level() {
+    fn the_limits_are_exact() {
         let sized = |size: usize| {
             let put = Op::Put { key: "k".into(), value: vec![0; size - 1].into(), ttl: None };
             Transaction { then: vec![put], ..Transaction::default() }
@@ -81,10 +72,10 @@ mod tests {
             compares: vec![Compare::Absent { key: "k".into() }; count],
             ..Transaction::default()
         };
-        for (level, bytes, parts) in [(6, 8 << 20, 4096), (7, 12 << 20, 16_384)] {
-            assert_eq!((check(&sized(bytes), level), check(&counted(parts), level)), (Ok(()), Ok(())));
-            assert_eq!(check(&sized(bytes + 1), level), Err(CommitError::TooLarge { size: bytes + 1, limit: bytes }));
-            assert_eq!(check(&counted(parts + 1), level), Err(CommitError::TooMany { count: parts + 1, limit: parts }));
-        }
+        let (bytes, parts) = (12 << 20, 16_384);
+
+        assert_eq!((check(&sized(bytes)), check(&counted(parts))), (Ok(()), Ok(())));
+        assert_eq!(check(&sized(bytes + 1)), Err(CommitError::TooLarge { size: bytes + 1, limit: bytes }));
+        assert_eq!(check(&counted(parts + 1)), Err(CommitError::TooMany { count: parts + 1, limit: parts }));
     }
 }

@@ -26,6 +26,7 @@ use crate::cluster::members::Members;
 use crate::cluster::membership::Rules;
 use crate::cluster::membership::change::Changer;
 use crate::cluster::membership_check::Admission;
+use crate::cluster::older_peer;
 use crate::cluster::peer::link::{Links, Network, Purpose};
 use crate::cluster::peer::network::Connector;
 use crate::cluster::peer::proto;
@@ -108,6 +109,7 @@ pub(crate) struct Parts {
 /// Open everything and join the group.
 pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts, OpenError> {
     config.validate()?;
+    older_peer::ask_listed(&config, &links_of(&config, &env)).await?;
     loop {
         // A member that has just been told its number begins anew under that one.
         if let Some(parts) = open_once(config.clone(), env.clone(), &scope).await? {
@@ -145,11 +147,16 @@ async fn open_once(config: Config, env: Env, scope: &Scope) -> Result<Option<Par
     opened
 }
 
+fn links_of(config: &Config, env: &Env) -> Links {
+    let own = config.members().remove(&config.name).unwrap_or_default();
+    Links::new(config.network.clone(), config.peer_tls.clone(), &own, env.clock.clone())
+}
+
 /// Those that are kept are made on the lane, which then drives their connections.
 async fn make_links(config: &Config, env: &Env, lane: &Lane) -> Links {
     let mut others = config.members();
-    let own = others.remove(&config.name).unwrap_or_default();
-    let links = Links::new(config.network.clone(), config.peer_tls.clone(), &own, env.clock.clone());
+    others.remove(&config.name);
+    let links = links_of(config, env);
     let kept = links.clone();
     let make = async move {
         for address in others.values() {
@@ -192,7 +199,8 @@ impl Opening {
         let log = LogStore::open(self.disks.log.clone(), writer.clone(), keeper).map_err(disk_error(&path))?;
         let (timing, clock) = (self.links.timing(), &self.env.clock);
         let elections = self.elections(id, &log, &machine);
-        let readiness = Readiness::new(clock.clone(), log.last(), timing.clone(), elections.progress.clone());
+        let readiness =
+            Readiness::new(clock.clone(), machine.clone(), log.last(), timing.clone(), elections.progress.clone());
         let reader = |fence| Reader::new(self.disks.state.clone(), self.disks.pool.clone(), fence);
         let connector = Connector {
             own_id: id,
@@ -385,7 +393,7 @@ impl Opening {
         let ((points, fence), (admission, elections)) = (integrity, consensus);
         let clock = self.env.clock.clone();
         let space = (writer.clone(), room.clone());
-        let proposer = Proposer::new(raft.clone(), space, fence.clone(), clock.clone(), &machine, elections.clone());
+        let proposer = Proposer::new(raft.clone(), space, fence.clone(), clock.clone(), elections.clone());
         let leader = LeaderLink::new(raft.clone(), routes.clone(), admission.clone(), clock.clone());
         let deadline = self.config.timers.commit_deadline;
         let request = (&self.env.random, deadline);

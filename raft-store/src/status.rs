@@ -78,7 +78,7 @@ pub struct MemberTiming {
 }
 
 impl MemberTiming {
-    /// `None` for a member that reports none: one of an earlier version, or one that is still starting.
+    /// `None` for a member that is still starting.
     pub(crate) fn of(member: &proto::Member) -> Option<Self> {
         let trips = member.round_trips.iter().map(|trip| (trip.member, Duration::from_micros(trip.micros)));
         (member.heartbeat != 0).then(|| Self {

@@ -395,7 +395,7 @@ impl Store {
     /// Wait until a read that asks no quorum cannot show less than this member has served before its start.
     async fn caught_up(&self, limit: Duration) -> Result<(), ReadError> {
         self.0.reader.cleared().await?;
-        self.0.readiness.regained(&self.0.machine, limit).await
+        self.0.readiness.regained(limit).await
     }
 
     /// Wait until a read here is as fresh as asked; returns a revision that it will at least see.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use quorate_api::kubeconfig::Kubeconfig;
-use quorate_apiserver::pki::kubeconfig::cluster_entry;
-use quorate_apiserver::pki::{Leaf, Pki};
+use quorate_apiserver_pki::kubeconfig::cluster_entry;
+use quorate_apiserver_pki::{Leaf, Pki};
 use quorate_env::Clock;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -65,7 +65,7 @@ pub(crate) async fn inherited_credentials() -> anyhow::Result<Option<kube::Confi
     let credential: Value = serde_json::from_str(&credential).context(CREDENTIAL)?;
     let text = |field: &str| credential[field].as_str().unwrap_or_default().to_owned();
     let leaf = Leaf { certificate: text("clientCertificateData"), key: text("clientKeyData") };
-    let file = quorate_apiserver::pki::kubeconfig("quorate", "https://localhost", &roots, "user", &leaf);
+    let file = quorate_apiserver_pki::kubeconfig("quorate", "https://localhost", &roots, "user", &leaf);
     let (file, options) = (kube::config::Kubeconfig::from_yaml(&file)?, kube::config::KubeConfigOptions::default());
     Ok(Some(kube::Config::from_custom_kubeconfig(file, &options).await?))
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_apiserver::pki::{digest, write_private};
+use quorate_apiserver_pki::{digest, write_private};
 use quorate_env::{Env, Scope, blocking};
 use quorate_node::balancer::{Handle, refresh};
 use tokio::sync::watch;

@@ -20,7 +20,7 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let (env, scope) = (Env::real(), Scope::root("balancer"));
-        let probe = Probe::ready(quorate_apiserver::pki::tls::unverified_client()?);
+        let probe = Probe::ready(quorate_apiserver_pki::tls::unverified_client()?);
         let config =
             balancer::Config { listen: flags.listen, members: members.clone(), probe, probes_on_demand: false };
         let credentials = match &flags.kubeconfig {

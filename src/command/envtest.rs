@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, FromArgMatches};
-use quorate_apiserver::Identity;
+use quorate_apiserver_pki::identity::Identity;
 use quorate_controllers::Selection;
 use quorate_env::Env;
 use quorate_operations::envtest::arguments::{self, Translation};

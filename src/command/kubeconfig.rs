@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use quorate_api::kubeconfig::Section;
-use quorate_apiserver::identity::CLUSTER_ADMINS;
-use quorate_apiserver::pki::Pki;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::identity::CLUSTER_ADMINS;
 use quorate_env::Env;
 use quorate_operations::kubeconfig::{CLUSTER, USER, names, render, save};
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::Context;
-use quorate_apiserver::pki::Pki;
-use quorate_apiserver::pki::rotate::{self, Step};
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::rotate::{self, Step};
 use quorate_env::Env;
 
 use crate::flags::commands::{PkiCommand, RotationStep};
@@ -18,7 +18,7 @@ pub(crate) fn run(command: &PkiCommand) -> anyhow::Result<()> {
 }
 
 fn renew(dir: &Path) -> anyhow::Result<()> {
-    quorate_apiserver::pki::extend::extend(dir, &Env::real()).context("the CAs were not renewed")?;
+    quorate_apiserver_pki::extend::extend(dir, &Env::real()).context("the CAs were not renewed")?;
     Ok(super::print(&format!(
         "{}: the CAs are valid for ten years, with the same keys\nCopy the directory to every member, and restart the \
          members one by one.\nThen give clients the new ca.crt, or regenerate their kubeconfigs.\n",

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use quorate_apiserver::founding;
-use quorate_apiserver::storage::Storage;
 use quorate_apiserver_encryption::Keyring;
+use quorate_apiserver_storage::Storage;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::etcd::Etcd;
 use quorate_raft_store::{Consistency, Store};

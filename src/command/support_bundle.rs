@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use quorate_apiserver::pki::write_private;
+use quorate_apiserver_pki::write_private;
 use quorate_env::Env;
 use quorate_operations::redact::Redactor;
 use quorate_reflector::client::{Client, Request, items};

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use kube::config::KubeConfigOptions;
 use quorate_api::kubeconfig::{Kubeconfig, Section};
-use quorate_apiserver::authenticate::bootstrap_token;
 use quorate_apiserver::bootstrap::token::Token;
-use quorate_apiserver::pki;
+use quorate_apiserver_auth::authenticate::bootstrap_token;
+use quorate_apiserver_pki as pki;
 use quorate_env::Env;
 
 use crate::command;

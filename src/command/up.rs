@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate_apiserver::Identity;
 use quorate_apiserver::bootstrap::token::Token;
+use quorate_apiserver_pki::identity::Identity;
 use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
 use quorate_operations::kubeconfig;

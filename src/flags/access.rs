@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_apiserver::access::{Access, DEFAULT_ISSUER, Document, FrontProxy, ServiceAccounts, TokenWebhook};
+use quorate_apiserver_auth::access::{Access, DEFAULT_ISSUER, Document, FrontProxy, ServiceAccounts, TokenWebhook};
 use serde_json::{Value, json};
 
 use crate::flags::duration;

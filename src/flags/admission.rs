@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_api::config_file;
-use quorate_apiserver::admission::Plugins;
+use quorate_apiserver_admission::Plugins;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::{ArgAction, Args, ValueEnum};
-use quorate_apiserver::audit::{self, Delivery, Log, Policy, Throttle, Truncate, Webhook};
+use quorate_apiserver_server::audit::{self, Delivery, Log, Policy, Throttle, Truncate, Webhook};
 
 use crate::flags;
 

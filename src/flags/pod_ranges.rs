@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{bail, ensure};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use quorate_apiserver::pod_cidr::PodNetwork;
-use quorate_apiserver::registry::settings::PodFamilies;
+use quorate_apiserver_registry::pod_cidr::PodNetwork;
+use quorate_apiserver_registry::settings::PodFamilies;
 
 use super::commands::ApiFlags;
 

@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
 use quorate_env::Clock;
 use quorate_raft_store::etcd::{MAX_REQUEST_BYTES, Options, stored_key};
-use quorate_raft_store::{Config, MAX_TRANSACTION_PARTS, NO_ZONE, PeerIdentity, PeerTls, Timers};
+use quorate_raft_store::{Config, MAX_TXN_OPS, NO_ZONE, PeerIdentity, PeerTls, Timers};
 use quorate_raft_store_server::tls_files::{Followed, Named};
 use quorate_raft_store_server::{ClientTls, Url};
 
@@ -206,7 +206,7 @@ impl Store {
 
     pub(crate) fn options(&self) -> anyhow::Result<Options> {
         at_most("--max-request-bytes", self.max_request_bytes, MAX_REQUEST_BYTES)?;
-        at_most("--max-txn-ops", self.max_txn_ops, MAX_TRANSACTION_PARTS)?;
+        at_most("--max-txn-ops", self.max_txn_ops, MAX_TXN_OPS)?;
         let usual = Options::default().watch_progress_notify_interval;
         let every = Some(self.watch_progress_notify_interval).filter(|every| !every.is_zero()).unwrap_or(usual);
         Ok(Options {
@@ -231,15 +231,14 @@ impl Store {
                 "{LISTEN_PEER}: https:// needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, and they need it"
             );
         }
-        let mut listen = heard(&urls, is_alone)?.into_iter();
+        let listen = heard(&urls, is_alone)?.into_iter();
         let advertised =
             if self.advertise_client_urls.is_empty() { &self.listen_client_urls } else { &self.advertise_client_urls };
         let own = members.get(&self.name).cloned().unwrap_or_default();
         let mut config = Config::single(&self.name, self.data_dir()?.join(STORE));
         config.timers = self.timers()?;
         Ok(Config {
-            peer_listen: listen.next(),
-            peer_listen_also: listen.collect(),
+            peer_listen: listen.collect(),
             peer_advertise: own,
             client_urls: if self.witness { Vec::new() } else { advertised.clone() },
             initial_members: if is_alone { BTreeMap::new() } else { members },

@@ -28,7 +28,8 @@ pub(crate) const fn node(grace: Duration) -> Duration {
     quorate_node::agent::stop_limit(grace).saturating_add(Duration::from_secs(5))
 }
 /// The API server keeps to its own bound, too.
-pub(crate) const DRAIN: Duration = quorate_apiserver::CLOSE_DEADLINE.saturating_add(Duration::from_secs(1));
+pub(crate) const DRAIN: Duration =
+    quorate_apiserver_server::serve::CLOSE_DEADLINE.saturating_add(Duration::from_secs(1));
 pub(crate) const HAND_OVER: Duration = Duration::from_secs(3);
 pub(crate) const CLOSE: Duration = Duration::from_secs(20);
 

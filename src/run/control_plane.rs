@@ -9,13 +9,14 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use ipnet::IpNet;
 use quorate_apiserver::founding::{self, FoundingError};
-use quorate_apiserver::pki::{Pki, PkiError};
-use quorate_apiserver::pod_cidr::{self, PodNetwork};
-use quorate_apiserver::registry::settings::Settings;
-use quorate_apiserver::server::Server;
-use quorate_apiserver::storage::Storage;
-use quorate_apiserver::{GuardMode, ServerConfig};
 use quorate_apiserver_encryption::Keyring;
+use quorate_apiserver_pki::{Pki, PkiError};
+use quorate_apiserver_registry::pod_cidr::{self, PodNetwork};
+use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_server::binding_guards::GuardMode;
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::Storage;
 use quorate_env::{Env, Scope};
 use quorate_node_network::network::reach;
 use quorate_operations::health::metrics::Member;
@@ -267,7 +268,7 @@ impl ControlPlane {
         }
         let cluster = &self.founding.cluster;
         let env = self.server.env();
-        let identity = quorate_apiserver::Identity::new(ROUTES_USER, &[]).authenticated();
+        let identity = quorate_apiserver_pki::identity::Identity::new(ROUTES_USER, &[]).authenticated();
         let client = kube::Client::new(self.server.in_process(identity, None), "default");
         let started = match (self.address, cluster.first_pod_range(), cluster.service_cidr_of_nodes()) {
             (IpAddr::V4(address), IpNet::V4(pod_cidr), IpNet::V4(service_cidr)) => {
@@ -356,7 +357,7 @@ fn server_config(flags: &ApiFlags) -> anyhow::Result<ServerConfig> {
 fn start_optional_parts(server: &Server, flags: &ApiFlags, scope: &Scope) {
     let with = |part| !flags.hub && !is_without(&flags.without, part);
     if with(Part::Metrics) {
-        quorate_apiserver::resource_metrics::start(server, scope);
+        quorate_apiserver_server::resource_metrics::start(server, scope);
     }
     if with(Part::Scheduler) {
         server.warn_of_unsupported();

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_apiserver::pki::Pki;
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_server::server::Server;
 use quorate_env::Scope;
 use quorate_federation::{cluster, credentials};
 use quorate_operations::health::{self, Config, Hub, Summary};

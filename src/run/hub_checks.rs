@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Uri};
-use quorate_apiserver::outbound::Outbound;
-use quorate_apiserver::server::Server;
+use quorate_apiserver_outbound::Outbound;
+use quorate_apiserver_server::server::Server;
 use quorate_env::Scope;
 use quorate_federation::fetch::{Fetch, Get};
 

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_apiserver::server::Server;
-use quorate_apiserver::storage::Storage;
-use quorate_apiserver::{Identity, bootstrap, founding};
+use quorate_apiserver::{bootstrap, founding};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::Storage;
 use quorate_env::Scope;
 use quorate_federation::install;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_apiserver::mount::{Handler, Mount};
-use quorate_apiserver::pki::{Pki, Purpose, Subject};
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::{Pki, Purpose, Subject};
+use quorate_apiserver_server::mount::{Handler, Mount};
+use quorate_apiserver_server::server::Server;
 use quorate_federation::fetch::Fetch;
 use quorate_federation::routes::{Call, Routes};
 use quorate_federation::{cluster, credentials, hub};
@@ -22,7 +22,7 @@ impl HubRoutes {
         let routes = Routes::default();
         let served = routes.clone();
         let handler: Handler = Box::new(move |identity, info, request| {
-            let quorate_apiserver::Identity { user, uid, groups, extra } = identity;
+            let quorate_apiserver_pki::identity::Identity { user, uid, groups, extra } = identity;
             let call = Call { user, uid, groups, extra, cluster: info.name.clone(), rest: info.rest.clone(), request };
             served.call(&info.subresource, call)
         });

@@ -5,9 +5,10 @@ mod standby;
 use std::sync::Arc;
 
 use quorate_apiserver::legacy_tokens;
-use quorate_apiserver::pki::Pki;
-use quorate_apiserver::server::Server;
-use quorate_apiserver::{Fence, Identity};
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
 use quorate_controllers::{Informers, MemberClusters, Selection};
 use quorate_env::{Backoff, Env, Scope};
 use quorate_federation::{hub, member};

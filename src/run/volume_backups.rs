@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_apiserver::mount::{Handler, Mount};
-use quorate_apiserver::pki::Pki;
-use quorate_apiserver::server::Server;
-use quorate_apiserver::{Fence, Identity};
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::mount::{Handler, Mount};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
 use quorate_backup::Offsite;
 use quorate_env::Scope;
 use quorate_reflector::client::Client;

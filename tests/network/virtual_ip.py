@@ -1,4 +1,4 @@
-"""Three members share an address under faults: virtual_ip.py QUORATE IMAGES [EARLIER-QUORATE] [--figures | --short] (as root)
+"""Three members share an address under faults: virtual_ip.py QUORATE IMAGES [--figures | --short] (as root)
 
 Raft has a network of its own, so a member can lose its clients and its peers separately. With --figures, only the time
 until the address serves again after each of those two faults is measured. With --short, the only fault is that the holder
@@ -252,29 +252,7 @@ def a_restored_copy_yields(cluster: Cluster) -> None:
     copy.join()
 
 
-def succeeds_an_earlier_release(cluster: Cluster, earlier: str) -> None:
-    """Such a member reports nothing, and goes on announcing the address when it is cut off."""
-    for member in cluster.members:
-        member.stop(signal.SIGKILL)
-        run("rm", "-r", member.name, f"{member.name}.log")
-    for member in cluster.members:
-        member.program = earlier
-        member.join()
-
-    old = cluster.settle()
-    others = [member for member in cluster.members if member is not old]
-    for member in others:
-        with stopped(member, signal.SIGTERM):
-            member.program = cluster.quorate
-        until("the member is back", lambda member=member: cluster.status(member).count(" follower ") == 2)
-
-    with FAULTS["loses its peers"](old):
-        eventually("a member takes over from an earlier release", lambda: any(member.holds() for member in others))
-    cluster.settle()
-    assert not cluster.logged(FOREIGN)
-
-
-def check(cluster: Cluster, earlier_releases: list[str]) -> None:
+def check(cluster: Cluster) -> None:
     outsider = Member(4, cluster.quorate)
     refuses_wrong_addresses(outsider)
     starts_beside_an_owner(cluster, outsider)
@@ -287,9 +265,6 @@ def check(cluster: Cluster, earlier_releases: list[str]) -> None:
     yields_to(cluster, next(member for member in cluster.members if member is not holder), "a program on a member's machine")
     a_restored_copy_yields(cluster)
     follows_interfaces(cluster)
-
-    for earlier in earlier_releases:
-        succeeds_an_earlier_release(cluster, earlier)
 
 
 if __name__ == "__main__":
@@ -306,4 +281,4 @@ if __name__ == "__main__":
         elif mode == "--short":
             fails_over(Cluster(programs[0]))
         else:
-            check(Cluster(programs[0]), programs[1:])
+            check(Cluster(programs[0]))

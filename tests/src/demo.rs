@@ -5,11 +5,12 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, bail};
+use quorate_env::answer;
 use quorate_tests::cluster::{Cluster, Runtime};
 use quorate_tests::federation::Federation;
 use quorate_tests::lab::{Lab, leftovers};
 use quorate_tests::tools::Tools;
-use quorate_tests::{answer, federation_demo, interrupt, scenario};
+use quorate_tests::{federation_demo, interrupt, scenario};
 
 const MEMBERS: usize = 3;
 const NODES: usize = 2;

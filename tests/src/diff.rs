@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use quorate_tests::answer;
+use quorate_env::answer;
 use quorate_tests::differential::{Options, run};
 
 fn main() -> ExitCode {

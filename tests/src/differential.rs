@@ -30,11 +30,12 @@ use clap::Parser;
 use regex::Regex;
 use serde::de::DeserializeOwned;
 
-use crate::{answer, interrupt, tools};
+use crate::{interrupt, tools};
 use cache::Cache;
 use case::{Case, Effect, Script};
 use difference::Difference;
 use kinds::Kind;
+use quorate_env::answer;
 use report::Report;
 use side::{Peer, Side};
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::Result;
 
 use self::Line::{Await, Lab, Load, Report, Run, Show};
-use crate::answer;
 use crate::await_until::await_until;
 use crate::federation::Federation;
 use crate::process::Process;
 use crate::tools::repository;
+use quorate_env::answer;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 

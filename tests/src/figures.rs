@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate_tests::answer;
+use quorate_env::answer;
 use quorate_tests::figure::{failover, pods};
 
 /// Starts a cluster of its own, measures one figure and ends it. As root, in network namespaces of its own.

@@ -30,5 +30,4 @@ pub mod scenario;
 pub mod script;
 pub mod tools;
 
-pub use quorate_env::answer;
 pub use quorate_lab::{authority, await_until, interrupt, lab, port, process};

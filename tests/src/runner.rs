@@ -38,18 +38,15 @@ impl Runner {
     }
 
     /// With a reason, acts as the attribute `ignore` on the tests that follow.
-    #[doc(hidden)]
     pub fn set_ignore_reason(&mut self, reason: Option<&'static str>) {
         self.ignore_reason = reason;
     }
 
-    #[doc(hidden)]
     pub fn runs_ignored(&self) -> bool {
         self.selection.runs_ignored
     }
 
     /// Whether the test is to run. One that is only listed, or ignored, is reported here.
-    #[doc(hidden)]
     pub fn select(&mut self, name: &str) -> bool {
         if !self.wants(name) || (self.selection.only_ignored && self.ignore_reason.is_none()) {
             return false;

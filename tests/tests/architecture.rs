@@ -75,7 +75,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         (
             "quorate-operations",
             leaf.into_iter()
-                .chain(["quorate-raft-store", "quorate-apiserver", "quorate-apiserver-encryption", "quorate-terminal"])
+                .chain(["quorate-raft-store", "quorate-apiserver-encryption", "quorate-terminal"])
                 .chain(["quorate-restic"])
                 .collect(),
         ),
@@ -88,7 +88,6 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-api",
                 "quorate-env",
                 "quorate-raft-store",
-                "quorate-apiserver",
                 "quorate-scheduler",
                 "quorate-controllers",
                 "quorate-node",
@@ -102,7 +101,6 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-api",
                 "quorate-env",
                 "quorate-raft-store",
-                "quorate-apiserver",
                 "quorate-scheduler",
                 "quorate-controllers",
                 "quorate-node",
@@ -119,6 +117,9 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
             ]),
         ),
     ]);
+    for user in ["quorate-operations", "quorate-control-plane-sim", "quorate"] {
+        edges.get_mut(user).unwrap().extend(LAYERS);
+    }
     edges.insert("quorate-local-volumes", BTreeSet::new());
     for user in ["quorate-controllers", "quorate-node", "quorate-operations"] {
         edges.get_mut(user).unwrap().insert("quorate-local-volumes");

@@ -133,7 +133,6 @@ impl Admission {
         if let Some(policy) = &self.image_policy {
             ask!(watch, ImagePolicyWebhook if of_pod, Box::pin(policy.validate(request, object)).await);
         }
-        pod_group::check_level(request, object)?;
         ask!(watch, SchedulerName if is_new_pod, Box::pin(scheduler_name::validate(request, object)).await);
         ask!(watch, PodSecurity, pod_security::validate(request, object).await);
         ask!(watch, PodNodeSelector if is_new_pod, Box::pin(node_selector::validate(request, object)).await);

@@ -33,8 +33,6 @@ use crate::guard::{GuardRequest, Guards};
 
 /// The API group of Reservations and QuotaPools.
 pub const GROUP: &str = "scheduling.quorate.io";
-/// The feature level from which both guard bindings.
-const LEVEL: u32 = 7;
 const PORT_PREFIX: &str = "port/";
 /// `port/TCP/80`; a fourth part is an address of the node.
 const PORT_PARTS: usize = 3;

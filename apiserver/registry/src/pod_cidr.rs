@@ -120,7 +120,7 @@ pub async fn reserve(storage: &Storage, node: &str) -> Result<Ipv4Net, Status> {
         let Some(Plan { range, own }) = plan(storage, node).await? else {
             return Err(Status::service_unavailable(EXHAUSTED));
         };
-        let expires = can_hold(storage) && !exists(storage, node).await?;
+        let expires = !exists(storage, node).await?;
         let compares = match own {
             None => untaken(node, range),
             // The hold may be about to end. The creation of the Node writes this record too.
@@ -168,11 +168,6 @@ async fn exists(storage: &Storage, node: &str) -> Result<bool, Status> {
     Ok(storage.get(&Home::new("", "nodes"), "", node, Consistency::Linearizable).await?.is_some())
 }
 
-/// A member of an earlier release would create the Node, and leave its records to expire.
-fn can_hold(storage: &Storage) -> bool {
-    storage.store().feature_level() >= added::FEATURE_LEVEL
-}
-
 async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status> {
     let name = node.name().to_owned();
     if let Some(wish) = chosen(node) {
@@ -187,7 +182,7 @@ async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status>
     let Some(Plan { range, own }) = plan(storage, &name).await? else {
         // A node without a range is of use to those who bring a network of their own.
         tracing::warn!(node = name, "{EXHAUSTED}");
-        return Ok(waiting::beginning(storage, &name));
+        return Ok(waiting::beginning(&name));
     };
     node.set("/spec/podCIDRs", json!([range.to_string()])).map_err(Status::internal)?;
     node.set("/spec/podCIDR", range.to_string()).map_err(Status::internal)?;
@@ -237,7 +232,7 @@ async fn returned(storage: &Storage, node: &str, held: Option<Seconds>) -> Resul
         let ops = vec![Op::Delete { key: node_key(node) }];
         return Ok(Guards { compares, ops, ..Guards::default() }.and(uncovering));
     }
-    if held.is_some() && can_hold(storage) && uncovering.ops.is_empty() {
+    if held.is_some() && uncovering.ops.is_empty() {
         let mut ops = records(node, range, held);
         ops.push(Op::Put { key: key::internal(DELETED, node), value: range.to_string().into(), ttl: held });
         return Ok(Guards { compares, ops, ..Guards::default() });

@@ -20,7 +20,6 @@ use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_registry::guard::Guards;
-use quorate_apiserver_registry::scheduling::pod_group::FROM_LEVEL;
 use quorate_apiserver_storage::Storage;
 use quorate_apiserver_storage::reflector::Source;
 use quorate_raft_store::{Outcome, Transaction};
@@ -70,7 +69,7 @@ impl BindingGuards {
 
     /// Commits `transaction`, which binds `pods` in this order, if the rules allow every one of them.
     pub(crate) async fn commit(&self, mut transaction: Transaction, pods: &[Object]) -> Result<Verdict, Status> {
-        if self.mode != GuardMode::Off && self.storage.store().feature_level() >= FROM_LEVEL {
+        if self.mode != GuardMode::Off {
             let anchors = self.watched.built_with(&BTreeSet::new()).await?;
             let is_reached = |pod: &Object| !anchors.reaching(namespace(pod), pod.labels().iter()).is_empty();
             if pods.iter().any(|pod| rules::is_constrained(pod) || is_reached(pod)) {

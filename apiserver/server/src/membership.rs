@@ -21,7 +21,7 @@ enum Change {
         learner: bool,
     },
     /// Lets one machine join as a member, if it shows what has this SHA-256 digest. `?tokenUid=` names the Secret of its
-    /// bootstrap token: release 0.2 ignores that parameter, but would refuse a new field.
+    /// bootstrap token.
     Invite {
         digest: String,
     },

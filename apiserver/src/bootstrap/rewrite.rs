@@ -13,7 +13,7 @@ use quorate_apiserver_server::server::Server;
 use quorate_apiserver_storage::fence::Fence;
 use quorate_apiserver_storage::stored::SCHEMA_LEVEL;
 use quorate_apiserver_storage::{Home, Stored, key, read_status};
-use quorate_raft_store::{Compare, Consistency, FEATURE_LEVEL, Numbering, Op, Outcome, Scan, Transaction};
+use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Scan, Transaction};
 
 use super::CONCURRENT_WRITES;
 
@@ -25,10 +25,6 @@ const REST: Duration = Duration::from_millis(50);
 pub(super) async fn run(server: &Server, fence: &Fence) {
     loop {
         server.env().clock.sleep(PATIENCE).await;
-        // Until then a member of the older version may write the older level.
-        if server.storage().store().status().feature_level < FEATURE_LEVEL {
-            continue;
-        }
         match all(server, fence).await {
             Ok(()) => return,
             Err(status) => tracing::warn!(%status, "objects of an older schema level are rewritten later"),

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use quorate_api::codec::{FieldValidation, yaml};
-use quorate_apiserver::Identity;
-use quorate_apiserver::admission::Plugins;
-use quorate_apiserver::body::Body;
+use quorate_apiserver_admission::Plugins;
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::identity::Identity;
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote, json_response};

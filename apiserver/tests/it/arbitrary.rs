@@ -6,8 +6,8 @@ use quorate_api::codec::{self, FieldValidation};
 use quorate_api::object::Object;
 use quorate_api::resource::Verb;
 use quorate_api::schema::{self, sample};
-use quorate_apiserver::negotiate::{CBOR, JSON, PROTOBUF, YAML};
-use quorate_apiserver::registry::{Registry, Row};
+use quorate_apiserver_registry::{Registry, Row};
+use quorate_apiserver_server::negotiate::{CBOR, JSON, PROTOBUF, YAML};
 use serde_json::{Value, json};
 
 use crate::world::World;

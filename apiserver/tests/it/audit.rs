@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use http::{Method, Response};
-use quorate_apiserver::ServerConfig;
-use quorate_apiserver::admission::Plugins;
-use quorate_apiserver::audit::{self, Delivery, Log, Mode, Policy, Truncate, Webhook};
-use quorate_apiserver::body::Body;
+use quorate_apiserver_admission::Plugins;
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_server::audit::{self, Delivery, Log, Mode, Policy, Truncate, Webhook};
+use quorate_apiserver_server::config::ServerConfig;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 

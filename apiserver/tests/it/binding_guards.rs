@@ -1,8 +1,9 @@
 //! Anti-affinity and hard spread in the binding's transaction, and gangs of bindings.
 
 use futures::future::join_all;
-use quorate_apiserver::storage::Home;
-use quorate_apiserver::{GuardMode, Server};
+use quorate_apiserver_server::binding_guards::GuardMode;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::Home;
 use quorate_env::Scope;
 use quorate_raft_store::{FEATURE_LEVEL, Op, Transaction};
 use serde_json::{Value, json};

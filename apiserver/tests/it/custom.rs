@@ -6,7 +6,7 @@ mod schema;
 use std::time::Duration;
 
 use quorate_api::codec::{FieldValidation, yaml};
-use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver_registry::settings::Settings;
 use serde_json::{Value, json};
 
 use crate::identity::rooted_in;

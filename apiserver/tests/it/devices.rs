@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use http::Method;
-use quorate_apiserver::Server;
+use quorate_apiserver_server::server::Server;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate_apiserver::pki::Pki;
+use quorate_apiserver_pki::Pki;
 use quorate_env::{Env, Scope};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -2,7 +2,7 @@
 
 use http::Method;
 use quorate_api::codec::{FieldValidation, cbor, protobuf, yaml};
-use quorate_apiserver::negotiate::Encoding;
+use quorate_apiserver_server::negotiate::Encoding;
 use serde_json::{Value, json};
 
 use crate::world::{Answer, World};

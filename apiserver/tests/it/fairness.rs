@@ -6,9 +6,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::{Method, Request, Response};
 use http_body_util::Empty;
-use quorate_apiserver::Identity;
-use quorate_apiserver::body::Body;
-use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_registry::settings::Settings;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
@@ -26,7 +26,7 @@ fn user(name: &str) -> Identity {
 }
 
 fn admin() -> Identity {
-    Identity::new("admin", &[quorate_apiserver::identity::CLUSTER_ADMINS]).authenticated()
+    Identity::new("admin", &[quorate_apiserver_pki::identity::CLUSTER_ADMINS]).authenticated()
 }
 
 /// A request that holds its seat for as long as its answer is kept.

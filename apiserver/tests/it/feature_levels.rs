@@ -8,8 +8,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_apiserver::registry::settings::PodFamilies;
-use quorate_apiserver::{Server, ServerConfig, founding, pod_cidr};
+use quorate_apiserver::founding;
+use quorate_apiserver_registry::pod_cidr;
+use quorate_apiserver_registry::settings::PodFamilies;
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
 use serde_json::json;

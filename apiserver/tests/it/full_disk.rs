@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_apiserver::{Server, ServerConfig};
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use quorate_lab::small_disk::{SmallDisk, is_done_elsewhere};
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};

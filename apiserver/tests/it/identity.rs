@@ -6,13 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::BodyExt;
-use quorate_apiserver::backup::SNAPSHOT_PATH;
-use quorate_apiserver::bootstrap::{self, token::Token};
-use quorate_apiserver::identity::Peer;
-use quorate_apiserver::join::JOIN_PATH;
-use quorate_apiserver::pki::Pki;
-use quorate_apiserver::registry::settings::Settings;
-use quorate_apiserver::{Identity, Server};
+use quorate_apiserver::bootstrap;
+use quorate_apiserver::bootstrap::token::Token;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::identity::{Identity, Peer};
+use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_server::backup::SNAPSHOT_PATH;
+use quorate_apiserver_server::join::JOIN_PATH;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls_pki_types::CertificateDer;
@@ -81,7 +82,7 @@ impl Rooted {
         address: &str,
         path: &str,
         body: &Value,
-    ) -> http::Response<quorate_apiserver::body::Body> {
+    ) -> http::Response<quorate_apiserver_outbound::body::Body> {
         let certificate = CertificateDer::from_pem_slice(certificate.as_str().unwrap().as_bytes()).unwrap();
         let peer =
             Peer { address: format!("{address}:1").parse().ok(), certificate: Some(certificate), ..Peer::default() };

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_apiserver::access::{Access, Document, TokenWebhook};
-use quorate_apiserver::body::Body;
+use quorate_apiserver_auth::access::{Access, Document, TokenWebhook};
+use quorate_apiserver_outbound::body::Body;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_apiserver::pki::Pki;
+use quorate_apiserver_pki::Pki;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{
     Compare, Config, Consistency, Disk, Numbering, Op, Outcome, PeerTls, SimulatedDisk, Store, Transaction,

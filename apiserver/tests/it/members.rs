@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::Method;
-use quorate_apiserver::{Identity, Server, ServerConfig};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, SimulatedNetwork, Store, Timers};
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! The rules of metadata that all kinds share, and writes to records that this version did not make.
 
 use quorate_api::object::Object;
-use quorate_apiserver::storage::stored::{HeaderFields, encode};
+use quorate_apiserver_storage::stored::{HeaderFields, encode};
 use quorate_raft_store::{Op, Transaction};
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ async fn a_record_without_nulls_is_not_taken_to_change_its_immutable_fields() {
 #[tokio::test(start_paused = true)]
 async fn a_record_of_an_older_level_is_read_as_of_today_and_then_rewritten() {
     const SECRETS: &str = "/api/v1/namespaces/a/secrets";
-    let rooted = crate::identity::rooted_in(quorate_apiserver::registry::settings::Settings::default()).await;
+    let rooted = crate::identity::rooted_in(quorate_apiserver_registry::settings::Settings::default()).await;
     let world = &rooted.world;
     let created = world.post(SECRETS, &json!({"metadata": {"name": "s"}})).await.expect(201);
     let mut old = Object::from_value(created.json()).unwrap();

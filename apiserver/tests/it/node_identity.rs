@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use http::Method;
-use quorate_apiserver::Identity;
-use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_registry::settings::Settings;
 use serde_json::{Value, json};
 
 use crate::identity::{Rooted, join_request, rooted_in};

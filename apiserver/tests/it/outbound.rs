@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use http::Response;
-use quorate_apiserver::body::Body;
-use quorate_apiserver::outbound::{Client, Credentials};
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_outbound::{Client, Credentials};
 use serde_json::json;
 
 use crate::remote::{Asked, Remote};

@@ -1,8 +1,8 @@
 //! PodSecurity, LimitRanger and ResourceQuota, and how plugins are chosen. Their rules one by one are compared with
 //! kube-apiserver's by the differential scripts of the same names.
 
-use quorate_apiserver::Server;
-use quorate_apiserver::admission::Plugins;
+use quorate_apiserver_admission::Plugins;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};

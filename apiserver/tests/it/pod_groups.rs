@@ -1,7 +1,7 @@
 //! PodGroup and Workload, and the admission plugin SchedulerName.
 
 use quorate_api::time::Time;
-use quorate_apiserver::admission::Plugins;
+use quorate_apiserver_admission::Plugins;
 use serde_json::{Value, json};
 
 use crate::binding_guards::{PODS, at_level, pod};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_apiserver::pod_cidr;
-use quorate_apiserver::registry::settings::PodFamilies;
-use quorate_apiserver::storage::key;
+use quorate_apiserver_registry::pod_cidr;
+use quorate_apiserver_registry::settings::PodFamilies;
+use quorate_apiserver_storage::key;
 use quorate_raft_store::{Numbering, Op, Transaction};
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_api::object::Object;
 use quorate_apiserver::bootstrap;
-use quorate_apiserver::storage::Home;
-use quorate_apiserver::storage::stored::{HeaderFields, encode};
+use quorate_apiserver_storage::Home;
+use quorate_apiserver_storage::stored::{HeaderFields, encode};
 use quorate_env::Scope;
 use quorate_raft_store::{Delta, Numbering, Op, Transaction};
 use serde_json::{Value, json};

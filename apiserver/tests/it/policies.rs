@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_apiserver::audit::{self, Log, Policy};
 use quorate_apiserver::bootstrap;
+use quorate_apiserver_server::audit::{self, Log, Policy};
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
@@ -170,7 +170,8 @@ async fn admission_sees_nothing_of_an_old_group() {
     let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": validations});
     install(&world, "validating", policy, json!({"validationActions": ["Deny"]})).await;
     let ingress = json!({"metadata": named, "spec": {"backend": {"serviceName": "s", "servicePort": 80}}});
-    let (ann, path) = (quorate_apiserver::Identity::new("ann", &[]), "/apis/extensions/v1beta1/namespaces/a/ingresses");
+    let (ann, path) =
+        (quorate_apiserver_pki::identity::Identity::new("ann", &[]), "/apis/extensions/v1beta1/namespaces/a/ingresses");
     assert_eq!(
         world.by(ann, http::Method::POST, path, &ingress).await.expect(422).message(),
         "ingresses.extensions \"n\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: no"

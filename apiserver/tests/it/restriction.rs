@@ -1,7 +1,7 @@
 //! What a node's credentials reach: the images of its own pods, and nothing through them.
 
 use http::Method;
-use quorate_apiserver::Identity;
+use quorate_apiserver_pki::identity::Identity;
 use serde_json::{Value, json};
 
 use crate::world::World;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
-use quorate_apiserver::Identity;
-use quorate_apiserver::body::{Body, no_body};
 use quorate_apiserver::bootstrap::token::Token;
-use quorate_apiserver::join::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
-use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver_outbound::body::{Body, no_body};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_server::join::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
 use serde_json::{Value, json};
 
 use crate::identity::{Rooted, rooted_in};
@@ -118,7 +118,7 @@ fn member_request() -> Value {
 }
 
 async fn invite(cluster: &Rooted, query: &str) {
-    let invite = json!({"action": "invite", "digest": quorate_apiserver::pki::digest(b"secret")});
+    let invite = json!({"action": "invite", "digest": quorate_apiserver_pki::digest(b"secret")});
     cluster.world.post(&format!("{MEMBERS_PATH}{query}"), &invite).await.expect(200);
 }
 
@@ -151,18 +151,12 @@ async fn a_failed_join_does_not_prolong_an_invitation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_invitation_that_names_no_token_needs_the_one_created_with_it() {
+async fn an_invitation_must_name_its_token() {
     let cluster = rooted_in(Settings::default()).await;
-    let earlier = JoinToken::create(&cluster, 1).await;
-    invite(&cluster, "").await;
-    let own = JoinToken::create(&cluster, 1).await;
-    let of_node = JoinToken::create(&cluster, 24).await;
+    let invite = json!({"action": "invite", "digest": quorate_apiserver_pki::digest(b"secret")});
+    assert!(cluster.world.post(MEMBERS_PATH, &invite).await.expect(400).message().contains("tokenUid"));
 
-    assert_eq!([earlier.join(&cluster).await, of_node.join(&cluster).await], [403; 2]);
-    assert_eq!(own.join(&cluster).await, ACCEPTED);
-
-    own.delete(&cluster).await;
-    assert_eq!([own.join(&cluster).await, of_node.join(&cluster).await], [403; 2]);
+    assert_eq!(JoinToken::create(&cluster, 1).await.join(&cluster).await, 403);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@ mod claims;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver_registry::settings::Settings;
 use serde_json::{Value, json};
 
 use crate::identity::rooted_in;

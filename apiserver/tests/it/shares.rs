@@ -2,10 +2,10 @@
 
 use futures::FutureExt;
 use http::{Request, Response};
-use quorate_apiserver::Identity;
-use quorate_apiserver::admission::Plugins;
-use quorate_apiserver::backup::history;
-use quorate_apiserver::body::{Body, no_body};
+use quorate_apiserver_admission::Plugins;
+use quorate_apiserver_outbound::body::{Body, no_body};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::backup::history;
 use serde_json::json;
 use tower::ServiceExt;
 

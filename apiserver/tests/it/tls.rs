@@ -3,9 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_apiserver::bootstrap::{self, token::Token};
-use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Server, ServerConfig};
+use quorate_apiserver::bootstrap;
+use quorate_apiserver::bootstrap::token::Token;
+use quorate_apiserver_pki::{Leaf, Pki};
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls::{ClientConfig, RootCertStore};

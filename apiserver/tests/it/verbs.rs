@@ -529,7 +529,7 @@ async fn an_old_version_needs_todays_rights_and_writes_no_status() {
     let status = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
     let spec = json!({"backend": {"serviceName": "s", "servicePort": 80}});
     let ingress = json!({"metadata": {"name": "i"}, "spec": spec, "status": status});
-    let ann = quorate_apiserver::Identity::new("ann", &[]);
+    let ann = quorate_apiserver_pki::identity::Identity::new("ann", &[]);
     assert_eq!(
         world.by(ann, Method::POST, path, &ingress).await.expect(403).message(),
         "ingresses.networking.k8s.io is forbidden: User \"ann\" cannot create resource \"ingresses\" in API group \

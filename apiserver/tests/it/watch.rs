@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http_body_util::BodyExt;
 use proptest::prelude::*;
-use quorate_apiserver::body::Body;
+use quorate_apiserver_outbound::body::Body;
 use serde_json::{Value, json};
 
 use crate::world::{CONFIG_MAPS, World};

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use http::{Method, Response};
-use quorate_apiserver::body::Body;
-use quorate_apiserver::{Identity, ServerConfig};
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::config::ServerConfig;
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote, json_response};

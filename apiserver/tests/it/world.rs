@@ -3,7 +3,11 @@
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
-use quorate_apiserver::{Fence, Identity, InProcess, Server, ServerConfig};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::inprocess::InProcess;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};
@@ -22,7 +26,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    pub(crate) async fn read(response: http::Response<quorate_apiserver::body::Body>) -> Self {
+    pub(crate) async fn read(response: http::Response<quorate_apiserver_outbound::body::Body>) -> Self {
         let (parts, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         Self { code: parts.status.as_u16(), headers: parts.headers, body }
@@ -94,7 +98,7 @@ impl World {
     pub(crate) async fn bootstrapped_on(mut config: ServerConfig, store: StoreConfig) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
-        config.pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
+        config.pki = Some(quorate_apiserver_pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
         let store = Store::open(store, env.clone(), scope.child("store")).await.unwrap();
         let world = Self::of(Server::start(config, store, env, scope.child("api")).unwrap());
         quorate_apiserver::bootstrap::start(&world.server, &scope);
@@ -163,7 +167,7 @@ impl World {
         &self,
         path: &str,
         headers: &[(&str, &str)],
-    ) -> http::Response<quorate_apiserver::body::Body> {
+    ) -> http::Response<quorate_apiserver_outbound::body::Body> {
         self.admin.clone().oneshot(request(Method::GET, path, headers, "")).await.unwrap()
     }
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
-use quorate_apiserver::Identity;
+use quorate_apiserver_pki::identity::Identity;
 use quorate_raft_store::{Op, Transaction};
 use serde_json::json;
 

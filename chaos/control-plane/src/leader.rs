@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use quorate_apiserver::identity::MASTERS;
-use quorate_apiserver::{Fence, Identity, Server};
+use quorate_apiserver_pki::identity::{Identity, MASTERS};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
 use quorate_controllers::{Informers, MemberClusters, Selection};
 use quorate_env::{Env, Scope};
 use quorate_federation::hub::{self, Autoscaled, Connect};

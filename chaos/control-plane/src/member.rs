@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_apiserver::{Server, ServerConfig, bootstrap, founding};
+use quorate_apiserver::{bootstrap, founding};
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_server::server::Server;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
 use quorate_federation::propagate::deletion;
@@ -198,8 +200,7 @@ impl Member {
             bump_revision: BUMP_REVISION,
             replay: None,
         };
-        let restored =
-            backup::restore(&restore, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &self.random)?;
+        let restored = backup::restore(&restore, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &self.random)?;
         disk.set_slow(USUAL_SYNC, self.random.clone());
         *self.disk.lock() = disk;
         Ok(restored)

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_apiserver::Identity;
-use quorate_apiserver::registry::settings::Settings;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_registry::settings::Settings;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_node::config::Config;
 use quorate_node::join::ClusterNetwork;

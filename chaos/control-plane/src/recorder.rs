@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use quorate_apiserver::storage::Stored;
+use quorate_apiserver_storage::Stored;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_raft_store::{Batch, Change, KeyValue, Revision, Store, WatchRange};

@@ -7,8 +7,7 @@ use anyhow::bail;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt;
-use quorate_apiserver::Identity;
-use quorate_apiserver::identity::MASTERS;
+use quorate_apiserver_pki::identity::{Identity, MASTERS};
 use quorate_env::Clock;
 use serde_json::Value;
 

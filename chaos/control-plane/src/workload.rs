@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use http::Method;
-use quorate_apiserver::Identity;
+use quorate_apiserver_pki::identity::Identity;
 use quorate_env::{Env, Random};
 use quorate_federation::cluster::NAMESPACE as FEDERATION_NAMESPACE;
 use serde_json::{Value, json};

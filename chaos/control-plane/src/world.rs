@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use jiff::Timestamp;
-use quorate_apiserver::Identity;
-use quorate_apiserver::identity::MASTERS;
+use quorate_apiserver_pki::identity::{Identity, MASTERS};
 use quorate_env::{Clock, Scope};
 use quorate_federation::hub::Connect;
 use tokio::sync::watch;

@@ -1,8 +1,8 @@
 //! Members as real processes, each in a network namespace of its own, under faults.
 //!
 //! [`run`] lets clients, watchers and a nemesis loose on them and judges what they saw; [`failover`] measures how long nobody
-//! can write once the leader is struck. Both stand on [`cluster`] (the members), on [`network`] and [`disk`] (what can go
-//! wrong around them), and on `quorate-lab`, which cleans up after them.
+//! can write once the leader is struck. Both stand on [`cluster`] (the members), on [`network`] (what can go wrong between
+//! them), and on `quorate-lab`, which has their disks and cleans up after them.
 
 pub mod cluster;
 pub mod command;
@@ -15,4 +15,3 @@ mod robustness;
 pub mod run;
 
 use quorate_lab::clock;
-pub use quorate_lab::disk;

@@ -62,6 +62,7 @@ pub(crate) struct Container {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[expect(clippy::struct_field_names, reason = "the API's names")]
 pub(crate) struct ContainerPort {
     pub(crate) name: String,
     pub(crate) container_port: i32,
@@ -84,6 +85,7 @@ pub(crate) struct Requests {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[expect(clippy::struct_field_names, reason = "the API's names")]
 pub(crate) struct Toleration {
     pub(crate) key: String,
     pub(crate) operator: String,

@@ -46,7 +46,12 @@ enum Tier {
 
 /// The next decision. `previous` is empty but for its namespace the first time. `immovable` names the workloads that
 /// must stay with their volumes.
-pub(crate) fn decide(policy: &Policy, previous: &Decision, fleet: &Fleet, immovable: &[String]) -> (Decision, Vec<Note>) {
+pub(crate) fn decide(
+    policy: &Policy,
+    previous: &Decision,
+    fleet: &Fleet,
+    immovable: &[String],
+) -> (Decision, Vec<Note>) {
     let groups = &policy.behaviour.cluster_groups;
     let spec = &policy.spec;
     let mut next = Decision {

@@ -67,7 +67,7 @@ impl Decision {
     }
 
     /// Every cluster that runs a workload of this decision, and so needs its other objects.
-    pub(crate) fn involved(&self) -> BTreeSet<&str> {
+    pub fn involved(&self) -> BTreeSet<&str> {
         self.clusters.iter().chain(self.pinned.values().flatten()).map(|assignment| assignment.name.as_str()).collect()
     }
 

@@ -25,7 +25,7 @@ pub struct PolicyName {
 }
 
 impl PolicyName {
-    pub(crate) fn resource(&self) -> Resource {
+    pub fn resource(&self) -> Resource {
         if self.namespace.is_empty() { CLUSTER_PLACEMENTS } else { PLACEMENTS }
     }
 }

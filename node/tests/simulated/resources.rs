@@ -81,9 +81,11 @@ async fn memory_pressure_evicts_one_pod_and_its_condition_lasts_five_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_soft_threshold_evicts_after_its_grace_period() {
-    let mut options = EvictionOptions::default();
-    options.soft = "memory.available<50%".parse().unwrap();
-    options.soft_grace = [(Signal::MemoryAvailable, Duration::from_secs(120))].into();
+    let options = EvictionOptions {
+        soft: "memory.available<50%".parse().unwrap(),
+        soft_grace: [(Signal::MemoryAvailable, Duration::from_secs(120))].into(),
+        ..EvictionOptions::default()
+    };
     with_agent(options, async |api, clock| {
         run(api, sized("large", json!({}), "200Gi")).await;
         clock.sleep(Duration::from_secs(115)).await;

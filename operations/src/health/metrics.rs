@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts, Registry};
-use quorate_apiserver::pki::{Pki, client_certificate};
+use quorate_apiserver_pki::{Pki, client_certificate};
 use quorate_env::Scope;
 use quorate_raft_store::{Role, Store};
 use tokio::sync::watch;

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_apiserver::pki::Pki;
-use quorate_apiserver::pki::renew::Fresh;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::renew::Fresh;
 use quorate_env::Env;
 
 use crate::kubeconfig::{self, USER, names};

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use futures::future::LocalBoxFuture;
-use quorate_apiserver::storage::Stored;
+use quorate_apiserver_storage::Stored;
 use quorate_raft_store::KeyValue;
 use quorate_raft_store::backup::{self, Exported, FindKey};
 use quorate_raft_store::etcd::proto::etcdserverpb::kv_client::KvClient;
@@ -58,7 +58,7 @@ pub fn run(
             writer.put(PutRequest { key: kv.key, value: kv.value, lease: kv.lease, ..Default::default() })
         }
         Exported::Key(kv) => writer.object(&kv),
-        _ => Ok(()),
+        Exported::EtcdUser(_) => Ok(()),
     });
     written
         .and_then(|()| writer.flush())

@@ -3,8 +3,9 @@
 use anyhow::{bail, ensure};
 use futures::future::BoxFuture;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use quorate_apiserver::storage::{Home, Storage};
-use quorate_apiserver::{founding, pod_cidr};
+use quorate_apiserver::founding;
+use quorate_apiserver_registry::pod_cidr;
+use quorate_apiserver_storage::{Home, Storage};
 use quorate_raft_store::{Consistency, Range};
 use serde_json::Value;
 

@@ -6,9 +6,9 @@ use anyhow::{Context, bail};
 use quorate_api::codec::{FieldValidation, cbor, json, protobuf};
 use quorate_api::object::Object;
 use quorate_api::{resource, schema};
-use quorate_apiserver::registry::{Registry, Row};
-use quorate_apiserver::storage::Home;
-use quorate_apiserver::storage::stored::{self, HeaderFields};
+use quorate_apiserver_registry::{Registry, Row};
+use quorate_apiserver_storage::Home;
+use quorate_apiserver_storage::stored::{self, HeaderFields};
 use serde_json::Value;
 
 pub(super) const PREFIX: &str = "/registry/";

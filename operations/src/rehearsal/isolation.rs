@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate_apiserver::Identity;
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::server::Server;
 use quorate_raft_store::{Consistency, Op, Transaction};
 use quorate_reflector::client::{Client, Request, Resource, items, text};
 use serde_json::{Value, json};

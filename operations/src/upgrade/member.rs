@@ -6,8 +6,8 @@ use anyhow::ensure;
 use hyper::body::Bytes;
 use quorate_api::query::Query;
 use quorate_api::status::{Reason, Status};
-use quorate_apiserver::server::Server;
-use quorate_apiserver::upgrade::Handler;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_server::upgrade::Handler;
 use quorate_env::Clock;
 use quorate_raft_store::{Consistency, LEVEL_HOLD_KEY, Numbering, Op, Seconds, Store, Transaction};
 

@@ -7,6 +7,7 @@ mod binary;
 mod drain;
 mod members;
 mod nodes;
+mod older;
 mod plan;
 
 use std::collections::BTreeMap;
@@ -91,6 +92,7 @@ impl Options {
 
 async fn upgrade(options: &Options, members: &Members, binary: &Binary, env: &Env) -> anyhow::Result<()> {
     let status = members.await_healthy(Duration::ZERO).await.context("nothing was changed")?;
+    older::expect_none(&status, &nodes::list(members.any()).await?).context("nothing was changed")?;
     let plan = Plan::of(options, members, &status, &binary.sha256).await?;
     let order = Order {
         sha256: binary.sha256.clone(),

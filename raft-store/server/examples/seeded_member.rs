@@ -1,6 +1,6 @@
 //! A member of the store with the bug that `QUORATE_SEEDED_BUG` names, which `make robustness` must reject.
 //!
-//! It stands in for `quorate store` with the flags that `quorate-chaos` passes. That way the real program never has a seeded
+//! It stands in for `quorate store` with the flags that `quorate-rigs` passes. That way the real program never has a seeded
 //! bug, and only the store is compiled a second time.
 
 use std::collections::BTreeMap;

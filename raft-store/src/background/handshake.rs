@@ -10,13 +10,14 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_env::Random;
 use tokio::sync::watch;
 
+use crate::LOWEST_LEVEL;
 use crate::background::readiness::Readiness;
 use crate::cluster::bootstrap::{MEET_LIMIT, member_id};
 use crate::cluster::election::Elections;
-use crate::cluster::group::CHANGES_LEVEL;
 use crate::cluster::members::{self, MEET_EVERY};
 use crate::cluster::membership::change::Changer;
 use crate::cluster::membership_check::Admission;
+use crate::cluster::older_peer;
 use crate::cluster::peer::link::{Failure, Purpose};
 use crate::cluster::peer::proto::member_event::Event;
 use crate::cluster::peer::proto::{self, MemberEvent, MemberRecord};
@@ -27,7 +28,7 @@ use crate::state::apply::Scalars;
 use crate::state::entry;
 use crate::status::MemberId;
 
-/// The same until the members of a new cluster know what all of them understand: clients of the etcd API wait for it.
+/// The same until the feature level has first risen, which all clients wait for.
 const FIRST_MEET_EVERY: Duration = Duration::from_millis(50);
 /// What is not on record by then is proposed again in the next round.
 const RECORD_LIMIT: Duration = Duration::from_secs(2);
@@ -91,7 +92,8 @@ impl Meeting {
             }
             complaint = text;
             if let Some(why) = round.complaint
-                && (matches!(why, OpenError::Removed { .. }) || distrusted >= DISTRUSTED_ROUNDS)
+                && (matches!(why, OpenError::Removed { .. } | OpenError::OlderPeer { .. })
+                    || distrusted >= DISTRUSTED_ROUNDS)
             {
                 self.admission.close();
                 self.changer.group.members.dismiss(why);
@@ -105,7 +107,7 @@ impl Meeting {
             }
             // A new leader has things to put on record at once. Each change is taken once: what cannot be put on record
             // now is not tried without a pause.
-            let pause = if self.scalars.borrow().feature_level == 0 { FIRST_MEET_EVERY } else { MEET_EVERY };
+            let pause = if self.scalars.borrow().feature_level < LOWEST_LEVEL { FIRST_MEET_EVERY } else { MEET_EVERY };
             tokio::select! {
                 () = leader.clock().sleep(pause) => {}
                 _changed = leadership.changed() => {}
@@ -174,6 +176,7 @@ impl Meeting {
         });
         let unanswered = others.iter().map(|(id, _)| *id).collect();
         let mut round = Round { others: others.len(), unanswered, ..Round::default() };
+        let mut meetings = Vec::new();
         for (id, address, meeting) in join_all(calls).await {
             let meeting = match meeting {
                 Ok(meeting) => meeting,
@@ -192,13 +195,18 @@ impl Meeting {
                 Ok(()) => {
                     self.elections.acknowledged.check_meeting(&meeting);
                     // Another member may now have the address of one that was removed.
-                    if let Some(member) = meeting.member.filter(|member| member.id == id) {
+                    let member = meeting.member.as_ref().filter(|member| member.id == id);
+                    if let Some(member) = member.filter(|member| self.routes.accepts(member)) {
                         round.unanswered.remove(&id);
                         self.routes.answered(id, address);
-                        self.changer.group.members.met(member);
+                        self.changer.group.members.met(member.clone());
                     }
+                    meetings.push(meeting);
                 }
             }
+        }
+        if let Err(older) = older_peer::expect_none(self.scalars.borrow().feature_level, &meetings) {
+            round.complaint = Some(older);
         }
         round
     }
@@ -219,18 +227,17 @@ impl Meeting {
             if recorded != 0 && recorded != member.incarnation {
                 continue;
             }
-            if scalars.feature_level >= CHANGES_LEVEL {
-                bodies.extend(self.introduction(member).map(|event| entry::encode_member(now, &event)));
-            } else if recorded == 0 {
-                bodies.push(entry::encode_enrol(now, &member.name, member.incarnation));
-            }
+            bodies.extend(self.introduction(member).map(|event| entry::encode_member(now, &event)));
         }
         // A new format or rule may be used only once every member understands it.
         let common = group.iter().map(|member| member.feature_level).min().unwrap_or_default();
         let mut joined = self.changer.group.statuses().into_iter().filter(|member| member.joined);
         let all_are_here = joined.all(|member| group.iter().any(|here| here.id == member.id));
-        if all_are_here && common > scalars.feature_level && self.may_raise_level().await? {
+        if all_are_here && common > scalars.feature_level.max(LOWEST_LEVEL) && self.may_raise_level().await? {
             bodies.push(entry::encode_feature_level(now, common));
+        } else if scalars.feature_level < LOWEST_LEVEL {
+            // Nobody is served below it, so neither a dead member nor a hold may prevent this rise.
+            bodies.push(entry::encode_feature_level(now, LOWEST_LEVEL));
         }
         for body in bodies {
             if let Err(refused) = self.changer.proposer.propose(body).await {

@@ -86,7 +86,7 @@ mod tests {
         members[1].witness = true;
         assert_eq!(nearer(&members[0], &members, 3), Some(2));
         members[2].round_trips.clear();
-        assert_eq!(nearer(&members[0], &members, 3), None, "an earlier version reports no round trips");
+        assert_eq!(nearer(&members[0], &members, 3), None, "a member that has just started reports no round trips");
         let rack = along(&[0, 5, 6]);
         assert_eq!(nearer(&rack[0], &rack, 3), None);
         let five = along(&[0, 1, 50, 60, 70]);

@@ -1,5 +1,7 @@
-//! Whether this member may answer: its state has passed a confirmation by the quorum since it started, and the quorum
-//! goes on confirming. Who leads says less: a member that is cut off holds on to the leader that it knew.
+//! Whether this member may answer: its state has passed a confirmation by the quorum since it started, is at [`LOWEST_LEVEL`]
+//! or above, and the quorum goes on confirming.
+//!
+//! Who leads says less: a member that is cut off holds on to the leader that it knew.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
+use crate::LOWEST_LEVEL;
 use crate::cluster::progress::Progress;
 use crate::cluster::read_index::ReadIndexer;
 use crate::error::ReadError;
@@ -34,6 +37,7 @@ struct Last {
 pub(crate) struct Readiness {
     /// The last entry that the log had at the start. A later one was applied before it only if the disk lagged behind the quorum's.
     had: u64,
+    machine: StateMachine,
     confirmed: tokio::sync::watch::Sender<bool>,
     last: Mutex<Last>,
     timing: Arc<Timing>,
@@ -42,9 +46,23 @@ pub(crate) struct Readiness {
 }
 
 impl Readiness {
-    pub(crate) fn new(clock: Clock, had: u64, timing: Arc<Timing>, progress: Arc<Progress>) -> Arc<Self> {
+    pub(crate) fn new(
+        clock: Clock,
+        machine: StateMachine,
+        had: u64,
+        timing: Arc<Timing>,
+        progress: Arc<Progress>,
+    ) -> Arc<Self> {
         let last = Mutex::new(Last { confirmed: clock.now(), applied: clock.now() });
-        Arc::new(Self { had, confirmed: tokio::sync::watch::Sender::new(false), last, timing, progress, clock })
+        Arc::new(Self {
+            had,
+            machine,
+            confirmed: tokio::sync::watch::Sender::new(false),
+            last,
+            timing,
+            progress,
+            clock,
+        })
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -62,6 +80,8 @@ impl Readiness {
             Some("it reaches no leader with a quorum")
         } else if self.is_stuck() {
             Some("it is behind the leader")
+        } else if (1..LOWEST_LEVEL).contains(&self.machine.scalars().feature_level) {
+            Some("the leader holds the feature level below 9; run `quorate upgrade --finish`")
         } else {
             (findings.writes >= limit).then_some("writes wait, and none completes")
         }
@@ -79,11 +99,11 @@ impl Readiness {
 
     /// Wait until this member has again what it may have answered with before it was started: else a client that stays with it
     /// would be led back.
-    pub(crate) async fn regained(&self, machine: &StateMachine, limit: Duration) -> Result<(), ReadError> {
-        if machine.applied_index() >= self.had || *self.confirmed.borrow() {
+    pub(crate) async fn regained(&self, limit: Duration) -> Result<(), ReadError> {
+        if self.machine.applied_index() >= self.had || *self.confirmed.borrow() {
             return Ok(());
         }
-        let (mut applied, mut confirmed) = (machine.subscribe_applied(), self.subscribe());
+        let (mut applied, mut confirmed) = (self.machine.subscribe_applied(), self.subscribe());
         let regained = async {
             tokio::select! {
                 reached = applied.wait_for(|applied| *applied >= self.had) => reached.is_ok(),
@@ -112,7 +132,7 @@ impl Readiness {
     }
 
     /// Confirm again and again.
-    pub(crate) async fn run(self: Arc<Self>, read_indexer: ReadIndexer, machine: StateMachine) {
+    pub(crate) async fn run(self: Arc<Self>, read_indexer: ReadIndexer) {
         loop {
             let limit = self.timing.stretch(CONFIRM_LIMIT);
             let index = match read_indexer.confirm(&self.clock, limit).await {
@@ -122,7 +142,7 @@ impl Readiness {
                 Err(_closing) => return,
             };
             self.last.lock().confirmed = self.clock.now();
-            let mut applied = machine.subscribe_applied();
+            let mut applied = self.machine.subscribe_applied();
             let reached = applied.wait_for(|applied| *applied >= index);
             match self.clock.timeout(limit, reached).await {
                 Ok(Ok(_)) => {}
@@ -130,6 +150,9 @@ impl Readiness {
                 Err(_behind) => continue,
             }
             self.last.lock().applied = self.clock.now();
+            if self.clock.timeout(CONFIRM_EVERY, self.machine.reaches_lowest_level()).await.is_err() {
+                continue;
+            }
             self.confirmed.send_if_modified(|confirmed| !std::mem::replace(confirmed, true));
             self.clock.sleep(CONFIRM_EVERY).await;
         }

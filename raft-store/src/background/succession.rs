@@ -17,7 +17,7 @@ use super::watchdog::wait::{Sampler, Wait};
 use crate::cluster::election::is_quorum;
 use crate::cluster::group::Group;
 use crate::cluster::leader::LeaderLink;
-use crate::cluster::peer::link::{Failure, Purpose};
+use crate::cluster::peer::link::Purpose;
 use crate::cluster::peer::probe::Prober;
 use crate::cluster::peer::proto::{FitnessRequest, FitnessResponse};
 use crate::cluster::progress::{Stall, StallLimits};
@@ -31,8 +31,6 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(200);
 const SURVEY_PAUSE: Duration = Duration::from_millis(200);
 /// After so many in a row without a successor, as in a lasting fault that all members share, the pause is longer.
 const QUICK_SURVEYS: u32 = 30;
-/// Before that, a member may still report the outage that the election has ended.
-const HANDSHAKES_CURRENT_AFTER: Duration = Duration::from_secs(4);
 
 /// See the module.
 pub(crate) struct Succession {
@@ -79,11 +77,6 @@ impl Succession {
 
             let mut unserved = elections.unserved.lock().clone();
             unserved.extend(findings.is_unserved.then_some(self.group.id));
-            if in_office >= HANDSHAKES_CURRENT_AFTER {
-                // Earlier releases report only that they are not ready.
-                let earlier = self.group.members.alive().into_iter().filter(|member| member.problem.is_empty());
-                unserved.extend(earlier.filter(|member| member.unready).map(|member| member.id));
-            }
             any_unserved.observe(raft.membership_config.voter_ids().any(|voter| unserved.contains(&voter)), 0, step);
             most_unserved.observe(!is_quorum(&raft.membership_config, |voter| !unserved.contains(&voter)), 0, step);
 
@@ -163,25 +156,8 @@ impl Succession {
         let mut link = self.prober.routes.kept(voter, Purpose::Pulse)?;
         let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         let request = FitnessRequest { cluster_tag: self.leader.cluster_tag(), receiver: voter, limit_ms };
-        match link.fitness(request, limit + self.leader.stretch(ANSWER_MARGIN)).await {
-            Ok(fitness) => Some((voter, fitness)),
-            Err(Failure::UnknownCall) => Some((voter, self.assumed_fitness(voter)?)),
-            Err(_unreachable) => None,
-        }
-    }
-
-    /// A member of an earlier release runs no probes, so its last handshake has to do.
-    fn assumed_fitness(&self, voter: MemberId) -> Option<FitnessResponse> {
-        let member = self.group.members.get(voter)?.member;
-        let others = self.group.members.alive().into_iter().map(|other| other.id);
-
-        Some(FitnessResponse {
-            reachable: others.chain((!member.unready).then_some(self.group.id)).collect(),
-            can_lead: !member.disk_full && !member.fenced && !member.avoided,
-            can_append: true,
-            avoided: member.avoided,
-            declines: false,
-        })
+        let fitness = link.fitness(request, limit + self.leader.stretch(ANSWER_MARGIN)).await;
+        Some((voter, fitness.ok()?))
     }
 
     async fn transfer(&self, cause: &Cause, successor: MemberId) {

@@ -9,25 +9,25 @@ use futures::future::join_all;
 use quorate_env::{Clock, Scope};
 use sha2::{Digest, Sha256};
 
-use crate::FEATURE_LEVEL;
 use crate::cluster::election::Elections;
-use crate::cluster::group::{CHANGES_LEVEL, Group};
+use crate::cluster::group::Group;
 use crate::cluster::leader::LeaderLink;
-use crate::cluster::members;
 use crate::cluster::membership_check::Admission;
 use crate::cluster::peer::link::{Failure, Purpose};
 use crate::cluster::peer::proto;
 use crate::cluster::routes::Routes;
+use crate::cluster::{members, older_peer};
 use crate::disk::rocks_state::io_error;
 use crate::error::OpenError;
 use crate::raft::Peer;
 use crate::status::MemberId;
+use crate::{FEATURE_LEVEL, LOWEST_LEVEL};
 
 /// A member that does not answer a meeting by then is asked again later.
 pub(crate) const MEET_LIMIT: Duration = Duration::from_millis(800);
 const MEET_AGAIN: Duration = Duration::from_millis(100);
 /// A member that restarts gives the others this long to object.
-const RESTART_MEET_LIMIT: Duration = Duration::from_millis(300);
+pub(crate) const RESTART_MEET_LIMIT: Duration = Duration::from_millis(300);
 /// So many rounds of answers that a group knows nothing of this member are believed.
 const UNKNOWN_ROUNDS: u32 = 10;
 /// Tell whom one waits for after so many rounds, and every so many again.
@@ -84,6 +84,10 @@ impl Forming {
             if !places.is_empty() {
                 self.routes.set(&places);
             }
+            // The log may name an older peer that the flags do not.
+            if self.stored_level() < LOWEST_LEVEL {
+                self.meet_all(MEET_LIMIT).await?;
+            }
             // One that was restored has a log, and is admitted as a new one is.
             if !self.admission.is_new() {
                 self.admission.open();
@@ -131,6 +135,10 @@ impl Forming {
         Err(OpenError::Stopped)
     }
 
+    fn stored_level(&self) -> u32 {
+        self.group.machine.scalars().feature_level
+    }
+
     async fn is_formed(&self) -> Result<bool, OpenError> {
         let formed = self.group.raft.is_initialized().await.map_err(|_fatal| OpenError::Stopped)?;
         self.group.members.update_own(|own| {
@@ -162,8 +170,7 @@ impl Forming {
     /// where the number is that of a founding member anyway.
     fn find_number(&self, meetings: &[proto::Meeting], round: u32) -> Result<Option<MemberId>, OpenError> {
         let own = self.group.members.own();
-        let answers = |member: &proto::Member| member.formed && member.feature_level >= CHANGES_LEVEL;
-        let formed = meetings.iter().filter(|meeting| meeting.member.as_ref().is_some_and(answers));
+        let formed = meetings.iter().filter(|meeting| meeting.member.as_ref().is_some_and(|member| member.formed));
         let formed: Vec<&proto::Meeting> = formed.collect();
         if !own.fresh || formed.is_empty() {
             return Ok(None);
@@ -297,13 +304,14 @@ impl Forming {
                 }
                 Err(error) => return Err(error),
             }
-            if let Some(member) = &meeting.member {
+            if let Some(member) = meeting.member.as_ref().filter(|member| self.routes.accepts(member)) {
                 self.group.members.met(member.clone());
                 self.routes.answered(member.id, address);
             }
             self.elections.acknowledged.check_meeting(&meeting);
             meetings.push(meeting);
         }
+        older_peer::expect_none(self.stored_level(), &meetings)?;
         // Who called this member may have gone since, with the answer it needed.
         for theirs in self.group.members.alive().into_iter().filter(|_| !own.formed) {
             let meeting = proto::Meeting { member: Some(theirs), ..proto::Meeting::default() };

@@ -79,8 +79,7 @@ impl Committer {
     }
 
     pub(crate) async fn commit(&self, transaction: &Transaction) -> Result<Outcome, CommitError> {
-        let feature_level = self.machine.scalars().feature_level;
-        limits::check(transaction, feature_level)?;
+        limits::check(transaction)?;
         match self.propose(Proposal::Transaction(entry::encode_transaction(transaction))).await? {
             Reply::Outcome(outcome) => Ok(outcome),
             Reply::Untold => Err(CommitError::Untold),

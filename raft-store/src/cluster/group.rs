@@ -15,9 +15,6 @@ use crate::raft::machine::StateMachine;
 use crate::raft::{Peer, Raft, StoredMembership};
 use crate::status::{MemberId, MemberStatus, Role};
 
-/// From this feature level on members can come and go.
-pub(crate) const CHANGES_LEVEL: u32 = 4;
-
 /// See the module. Clones share what is known.
 #[derive(Clone)]
 pub(crate) struct Group {
@@ -49,9 +46,9 @@ impl Group {
         if applied.log_id() > in_log.log_id() { applied } else { (*in_log).clone() }
     }
 
-    /// Changes wait until all members understand them.
+    /// Changes wait for the first rise of the level, with which the founding members are put on record.
     pub(crate) fn can_change(&self) -> bool {
-        self.machine.scalars().feature_level >= CHANGES_LEVEL
+        self.machine.scalars().feature_level >= crate::LOWEST_LEVEL
     }
 
     pub(crate) fn places(&self) -> Vec<proto::Place> {

@@ -50,7 +50,7 @@ pub enum MemberError {
          ADDR:PORT and --initial-members NAME=ADDR:PORT first"
     )]
     NoAddress,
-    #[error("some member runs a version that knows nothing of such changes; upgrade all members first")]
+    #[error("the cluster's feature level has not risen to 9 yet; try again")]
     OldVersion,
     #[error("no leader to change the members with: {0}")]
     Unavailable(String),

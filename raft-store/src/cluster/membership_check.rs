@@ -175,10 +175,10 @@ impl Admission {
         Stamp { cluster: self.tag(), receiver }
     }
 
-    /// Whether a message of raft is listened to; members of before feature level 4 do not say whom it is for.
+    /// Whether a message of raft is listened to.
     pub(crate) fn check_stamp(&self, stamp: Stamp) -> Result<(), Refusal> {
         self.check(stamp.cluster)?;
-        if stamp.receiver == self.own || stamp.receiver == 0 { Ok(()) } else { Err(Refusal::OtherMember) }
+        if stamp.receiver == self.own { Ok(()) } else { Err(Refusal::OtherMember) }
     }
 
     /// Whether a message with this tag is listened to.

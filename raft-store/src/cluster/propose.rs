@@ -8,7 +8,7 @@ use bytes::Bytes;
 use openraft::errors::ClientWriteError;
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::cluster::election::Elections;
 use crate::cluster::progress::Progress;
@@ -16,10 +16,9 @@ use crate::disk::space_guard::{Room, Space};
 use crate::error::CommitError;
 use crate::limits::MAX_TRANSACTION_BYTES;
 use crate::raft::log::Writer;
-use crate::raft::machine::StateMachine;
 use crate::raft::{Answer, Body, LeaderId, Raft, Written};
-use crate::state::apply::{Reply, Scalars};
-use crate::state::entry::{self, FRUGAL_FROM_LEVEL, SEVERAL_FROM_LEVEL, Submission};
+use crate::state::apply::Reply;
+use crate::state::entry::{self, Submission};
 use crate::state::fence::Fence;
 
 /// So many proposals may be on their way at once; further ones are refused.
@@ -43,7 +42,6 @@ pub(crate) struct Proposer {
     fence: Fence,
     elections: Arc<Elections>,
     clock: Clock,
-    scalars: watch::Receiver<Scalars>,
     waiting: mpsc::Sender<Waiting>,
     receiver: Arc<Mutex<Option<mpsc::Receiver<Waiting>>>>,
 }
@@ -133,7 +131,6 @@ impl Proposer {
         (writer, room): (Writer, Arc<Room>),
         fence: Fence,
         clock: Clock,
-        machine: &StateMachine,
         elections: Arc<Elections>,
     ) -> Self {
         let (waiting, receiver) = mpsc::channel(MAX_IN_FLIGHT);
@@ -145,7 +142,6 @@ impl Proposer {
             fence,
             elections,
             clock,
-            scalars: machine.subscribe_scalars(),
             waiting,
             receiver: Arc::new(Mutex::new(Some(receiver))),
         }
@@ -185,16 +181,11 @@ impl Proposer {
         if self.space() == Space::Ample && self.room.allows(body.len()).await {
             self.enter(body, term).await
         } else if self.space() != Space::Nothing && submission.proposal.adds_nothing() {
-            self.enter(self.frugal(body), term).await
+            // What history keeps of deletes would fill the disk up.
+            self.enter(entry::encode_frugal(self.wall_ms(), &body), term).await
         } else {
             Err(Refused::DiskFull)
         }
-    }
-
-    /// What history keeps of deletes would fill the disk up.
-    fn frugal(&self, body: Bytes) -> Bytes {
-        let is_understood = self.scalars.borrow().feature_level >= FRUGAL_FROM_LEVEL;
-        if is_understood { entry::encode_frugal(self.wall_ms(), &body) } else { body }
     }
 
     /// What cannot be read again does not get into the log: it would stop every member there, at each start. A submission was
@@ -263,11 +254,10 @@ impl Proposer {
 
     /// The next entry.
     async fn send(&self, waiting: &mut VecDeque<Waiting>, way: Option<OwnedSemaphorePermit>) {
-        let together = self.scalars.borrow().feature_level >= SEVERAL_FROM_LEVEL;
         let (mut bodies, mut callers, mut bytes) = (Vec::new(), Vec::new(), 0);
         // If the entry is refused for it, the other proposals are sent again.
         let mut term = None;
-        while (bodies.is_empty() || together && bytes < ENTRY_BYTES)
+        while bytes < ENTRY_BYTES
             && let Some(next) = waiting.pop_front()
         {
             // Whoever has given up sends it again, or does not want it.
@@ -284,8 +274,6 @@ impl Proposer {
             [alone] => alone.clone(),
             several => entry::encode_several(self.wall_ms(), several),
         };
-        // One by one they would wait for each other.
-        let way = way.filter(|_| together);
         let answer = Answer::<Written>::new(move |written| {
             drop(way);
             tell(callers, written);

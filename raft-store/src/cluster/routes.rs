@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::cluster::older_peer;
 use crate::cluster::peer::link::{Link, Links, Purpose};
 use crate::cluster::peer::proto;
 use crate::status::MemberId;
@@ -25,6 +26,8 @@ struct Place {
     recorded: String,
     told: Option<String>,
     answered_as_told: bool,
+    /// See [`older_peer`]. It is still met, which shows when it has been upgraded.
+    is_shut_out: bool,
 }
 
 impl Place {
@@ -82,9 +85,29 @@ impl Routes {
         }
     }
 
+    /// Whether a member that has introduced itself may take part. One of an older release has no address from now on.
+    pub(crate) fn accepts(&self, member: &proto::Member) -> bool {
+        let is_older = older_peer::is_older(member);
+        if let Some(place) = self.places.lock().get_mut(&member.id) {
+            if is_older && !place.is_shut_out {
+                tracing::error!(
+                    "member {} runs a release before 0.3.0, and takes no part until it is upgraded",
+                    member.name
+                );
+            }
+            place.is_shut_out = is_older;
+        }
+        !is_older
+    }
+
+    pub(crate) fn is_shut_out(&self, id: MemberId) -> bool {
+        self.places.lock().get(&id).is_some_and(|place| place.is_shut_out)
+    }
+
     pub(crate) fn address(&self, id: MemberId) -> Option<String> {
         let places = self.places.lock();
-        places.get(&id).map(|place| place.address().to_owned()).filter(|address| !address.is_empty())
+        let place = places.get(&id).filter(|place| !place.is_shut_out)?;
+        Some(place.address().to_owned()).filter(|address| !address.is_empty())
     }
 
     /// The one link for this purpose, if it is known where the member is.

@@ -177,7 +177,7 @@ impl Parts {
         let leases = lessor::run_as_leader(self.lessor.clone(), self.committer.clone());
         spawn("leases", Box::pin(leases));
         let readiness = self.readiness.clone();
-        spawn("readiness", Box::pin(readiness.run(self.read_indexer.clone(), self.machine.clone())));
+        spawn("readiness", Box::pin(readiness.run(self.read_indexer.clone())));
         let tending = membership::run(self.changer.clone());
         spawn("membership", Box::pin(tending));
         self.keep_sound(&opening.disks, spawn);

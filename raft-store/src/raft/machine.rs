@@ -130,6 +130,11 @@ impl StateMachine {
     }
 
     /// Follow the index of the last applied entry.
+    /// Also resolves when the store ends.
+    pub(crate) async fn reaches_lowest_level(&self) {
+        self.subscribe_scalars().wait_for(|scalars| scalars.feature_level >= crate::LOWEST_LEVEL).await.ok();
+    }
+
     pub(crate) fn subscribe_applied(&self) -> tokio::sync::watch::Receiver<u64> {
         self.0.applied_index.subscribe()
     }

@@ -174,10 +174,6 @@ pub(crate) fn encode_feature_level(at_ms: u64, level: u32) -> Bytes {
     envelope::seal(&WireEntry { at_ms, command: WireCommand::RaiseFeatureLevel { level } })
 }
 
-pub(crate) fn encode_enrol(at_ms: u64, name: &str, incarnation: u64) -> Bytes {
-    envelope::seal(&WireEntry { at_ms, command: WireCommand::Enrol { name, incarnation } })
-}
-
 pub(crate) fn encode_member(at_ms: u64, event: &MemberEvent) -> Bytes {
     envelope::seal(&WireEntry { at_ms, command: WireCommand::Member { event: &event.encode_to_vec() } })
 }
@@ -253,11 +249,6 @@ fn nested() -> DiskError {
     DiskError::Corrupt("entries within entries".to_owned())
 }
 
-/// Members below it could not apply [`Command::Several`].
-pub(crate) const SEVERAL_FROM_LEVEL: u32 = 4;
-/// The same for [`Command::Frugal`].
-pub(crate) const FRUGAL_FROM_LEVEL: u32 = 5;
-
 // The wire forms borrow, so that encoding copies once and decoding not at all. Variants are positional: append only.
 
 #[derive(Encode, BorrowDecode)]
@@ -299,11 +290,11 @@ enum WireCommand<'a> {
     Member {
         event: &'a [u8],
     },
-    /// From feature level [`SEVERAL_FROM_LEVEL`] on.
+    /// From feature level 4 on.
     Several {
         entries: Vec<&'a [u8]>,
     },
-    /// From feature level [`FRUGAL_FROM_LEVEL`] on.
+    /// From feature level 5 on.
     Frugal {
         entry: &'a [u8],
     },

@@ -20,11 +20,9 @@ impl Store {
         let paths = broken_paths(&members);
 
         let describe = |member: &proto::Member| {
-            // Earlier releases give no reason.
-            let reason = if member.problem.is_empty() { "it is behind a quorum" } else { &member.problem };
             let own_paths = paths.iter().filter(|path| [&path.from, &path.to].contains(&&member.name));
             let parts: Vec<String> =
-                [reason.to_owned()].into_iter().chain(own_paths.map(ToString::to_string)).collect();
+                [member.problem.clone()].into_iter().chain(own_paths.map(ToString::to_string)).collect();
             (member.id, parts.join("; "))
         };
         members.iter().filter(|member| member.unready).map(describe).collect()
@@ -157,10 +155,9 @@ fn virtual_ip_warnings(members: &[proto::Member], leader: Option<MemberId>) -> V
     if !reports().any(|(_, report)| report.held) {
         let silent_leader = members.iter().find(|member| Some(member.id) == leader && member.virtual_ip.is_none());
         warnings.push(match silent_leader {
-            Some(proto::Member { name, .. }) => format!(
-                "no member reports holding the virtual IP {address}: the leader {name} has no --virtual-ip, or runs an \
-                 earlier release"
-            ),
+            Some(proto::Member { name, .. }) => {
+                format!("no member reports holding the virtual IP {address}: the leader {name} has no --virtual-ip")
+            }
             None => format!("no member holds the virtual IP {address}"),
         });
     }

@@ -39,7 +39,7 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         "--out {}: this command did not write that file, and its content would be lost; name another",
         out.display()
     );
-    let written = quorate_apiserver::pki::write_private(out, yaml.as_bytes(), &Env::real());
+    let written = quorate_apiserver_pki::write_private(out, yaml.as_bytes(), &Env::real());
     written.with_context(|| format!("--out {}", out.display()))
 }
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use quorate_apiserver::pki::write_private;
 use quorate_apiserver_encryption::{Keyring, Settings};
+use quorate_apiserver_pki::write_private;
 use quorate_backup::{Keys, Listed, Prepared, ScratchDir, Setup};
 use quorate_env::Env;
 use quorate_operations::rehearsal;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use http::{Method, Request, Response};
-use quorate_apiserver::Identity;
-use quorate_apiserver::server::Server;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::server::Server;
 use quorate_controllers::Informers;
 use quorate_env::{Clock, Scope};
 use quorate_raft_store::Consistency;
@@ -51,7 +51,7 @@ pub(super) fn reader(
     server: &Server,
     identity: Identity,
     clock: &Clock,
-) -> BoxCloneService<Request<kube::client::Body>, Response<quorate_apiserver::body::Body>, BoxError> {
+) -> BoxCloneService<Request<kube::client::Body>, Response<quorate_apiserver_outbound::body::Body>, BoxError> {
     let (service, server, clock) = (server.in_process(identity, None), server.clone(), clock.clone());
     BoxCloneService::new(tower::service_fn(move |request: Request<kube::client::Body>| {
         let (service, server, clock) = (service.clone(), server.clone(), clock.clone());

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_apiserver::pki::Pki;
+use quorate_apiserver_pki::Pki;
 use quorate_env::Env;
 use quorate_lab::await_until::await_true;
 

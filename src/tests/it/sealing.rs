@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_apiserver::pki::write_private;
+use quorate_apiserver_pki::write_private;
 use quorate_env::{Env, Scope};
 use serde_json::json;
 

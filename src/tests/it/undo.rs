@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_apiserver::pki::write_private;
+use quorate_apiserver_pki::write_private;
 use quorate_env::Env;
 use quorate_reflector::client::{Client, items};
 use serde_json::{Value, json};

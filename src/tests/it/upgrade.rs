@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::process::{QUORATE, Running, free_address, quorate, refusal, said};
 
 fn digest(file: &Path) -> String {
-    quorate_apiserver::pki::digest(&std::fs::read(file).unwrap())
+    quorate_apiserver_pki::digest(&std::fs::read(file).unwrap())
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate_tests::answer;
+use quorate_env::answer;
 use quorate_tests::await_until::{await_true, await_until};
 use quorate_tests::federation::{API_PORT, Federation};
 use quorate_tests::kubectl::Kubectl;

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use anyhow::Result;
-use quorate_tests::answer;
+use quorate_env::answer;
 use quorate_tests::federation::Federation;
 use quorate_tests::federation_demo::Line::{self, Await, Lab, Load, Run};
 use quorate_tests::federation_demo::perform;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_env::Random;
+use quorate_env::answer;
 use quorate_federation::fencing::arbiter::{self, Arbiter, Assignment, Now, Origin, Record};
 use quorate_node::fencing::holder::{self, Holder, KILL_MARGIN, Name};
-use quorate_tests::answer;
 use quorate_tests::runner::Runner;
 
 const CLUSTERS: [&str; 3] = ["eu", "us", "ap"];

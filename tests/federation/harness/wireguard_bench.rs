@@ -1,7 +1,7 @@
 //! The throughput of encrypted traffic between two nodes, beside `wireguard-go` between the same two.
 
 use anyhow::{Result, bail};
-use quorate_tests::answer;
+use quorate_env::answer;
 use quorate_tests::federation::Federation;
 use quorate_tests::federation_demo::Line::{self, Await, Lab};
 use quorate_tests::federation_demo::perform;

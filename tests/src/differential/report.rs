@@ -9,7 +9,7 @@ use regex::Regex;
 use super::difference::{Difference, NOTHING};
 use super::known::Known;
 use super::normal::pattern;
-use crate::answer;
+use quorate_env::answer;
 
 const SHOWN_CHARACTERS: usize = 330;
 /// Of a long text that both values begin with.

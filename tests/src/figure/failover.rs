@@ -1,5 +1,5 @@
 //! Three members, the leader killed by SIGKILL under an open loop of writes: from the kill until a write that was sent
-//! after it is acknowledged. Writers speak to the survivors' API; `quorate-chaos failover` does the same to the store, and to
+//! after it is acknowledged. Writers speak to the survivors' API; `quorate-rigs failover` does the same to the store, and to
 //! etcd.
 
 use std::sync::Arc;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 
-use crate::answer;
 use crate::await_until::{await_true, await_until};
 use crate::cluster::Cluster;
 use crate::history::{History, Recorder};
 use crate::kubectl::text;
 use crate::process::Process;
+use quorate_env::answer;
 
 /// A new leader must have served within this.
 const SERVE_AGAIN: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use quorate_apiserver_storage::{Home, Storage, Stored, read_status, stored_statu
 use quorate_raft_store::{Compare, Numbering, Op, Transaction};
 use serde_json::{Value, json};
 
-use super::{Amounts, GROUP, LEVEL, bounds, charge, entry, ledger_key, overcommitted, push};
+use super::{Amounts, GROUP, bounds, charge, entry, ledger_key, overcommitted, push};
 use crate::guard::{GuardRequest, Guards};
 
 pub const PLURAL: &str = "reservations";
@@ -46,9 +46,6 @@ pub async fn guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
     guards.ops.extend(before.and_then(|(node, amounts)| credit(&node, &amounts)));
     let Some(new) = new else { return Ok(guards) };
     let refused = |why: String| Status::forbidden(&GroupResource::new(GROUP, PLURAL), new.name(), why);
-    if request.storage.store().feature_level() < LEVEL {
-        return Err(refused(format!("reservations need feature level {LEVEL}: upgrade every member")));
-    }
     let (node, amounts) =
         after.ok_or_else(|| refused("it needs spec.nodeName, and spec.requests of non-negative quantities".into()))?;
     let mut existence = Guards::default();

@@ -23,7 +23,7 @@ use quorate_raft_store::{Delta, Op, Revision};
 use serde_json::Value;
 
 use super::follower::{Follower, Projection, Target};
-use super::{Amounts, GROUP, LEVEL, charge, claimed_resources, devices, uncounted};
+use super::{Amounts, GROUP, charge, claimed_resources, devices, uncounted};
 use crate::display::{field, items_at, text_at};
 use crate::guard::{GuardRequest, Guards};
 
@@ -95,9 +95,6 @@ impl Shares {
         let Some((pool, limit)) = pools.iter().find_map(|pool| Some((pool, pool.limits.get(namespace)?))) else {
             return Ok(());
         };
-        if storage.store().feature_level() < LEVEL {
-            return Ok(());
-        }
         let classes = self.classes_of(pool, storage).await?;
         let of_classes = |counts: &Amounts, resource: &str| -> i64 {
             classes.iter().filter(|(own, _)| own == resource).filter_map(|(_, class)| counts.get(class)).sum()

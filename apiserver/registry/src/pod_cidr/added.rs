@@ -16,8 +16,6 @@ use super::{PodNetwork, all_taken, is_recorded, network, overlap, range_key, rea
 use crate::display::items_at;
 use crate::guard::{GuardRequest, Guards};
 
-/// A member below it gives out no added range, and its binary must not open the cluster's data.
-pub(super) const FEATURE_LEVEL: u32 = 8;
 const ADDED_MAX: usize = 32;
 /// No pod may have an address in these.
 const SPECIAL: [&str; 5] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32"];
@@ -64,8 +62,6 @@ pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result
     let new = PodNetwork { cidr, ..all[0] };
     if all.contains(&new) {
         return Ok(());
-    } else if storage.store().feature_level() < FEATURE_LEVEL {
-        return refuse(format!("it needs feature level {FEATURE_LEVEL}; upgrade all members, and finish the upgrade"));
     } else if cidr != cidr.trunc() {
         return refuse(format!("it is not the start of a range; did you mean {}?", cidr.trunc()));
     } else if cidr.prefix_len() > new.node_prefix {
@@ -110,8 +106,7 @@ pub(crate) async fn keep_apart(request: GuardRequest<'_>) -> Result<Guards, Stat
         }
     }
     let mark = Op::Put { key: services_key(), value: format!("{FORMAT} {}", new.name()).into(), ttl: None };
-    let can_add = request.storage.store().feature_level() >= FEATURE_LEVEL;
-    Ok(Guards { compares: vec![same_pods], ops: can_add.then_some(mark).into_iter().collect(), ..Guards::default() })
+    Ok(Guards { compares: vec![same_pods], ops: vec![mark], ..Guards::default() })
 }
 
 /// The ranges of Services, and the addresses and own pod ranges of Nodes.

@@ -7,16 +7,16 @@ use quorate_apiserver_storage::record::FORMAT;
 use quorate_apiserver_storage::{Home, Storage, key, stored_status, unavailable};
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Range, Transaction, WatchRange};
 
-use super::{can_hold, chosen, plan};
+use super::{chosen, plan};
 use crate::guard::Guards;
 
 fn waiting_key(node: &str) -> Bytes {
     key::internal("pod-cidr-wanted", node)
 }
 
-pub(super) fn beginning(storage: &Storage, node: &str) -> Guards {
+pub(super) fn beginning(node: &str) -> Guards {
     let put = Op::Put { key: waiting_key(node), value: FORMAT.to_string().into(), ttl: None };
-    Guards { ops: can_hold(storage).then_some(put).into_iter().collect(), ..Guards::default() }
+    Guards { ops: vec![put], ..Guards::default() }
 }
 
 pub(super) fn ending(node: &str) -> Guards {

@@ -17,8 +17,6 @@ use super::super::display::{
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Strategy};
 
-/// Members below this level do not maintain the binding guards' counters, and know no gangs.
-pub const FROM_LEVEL: u32 = 7;
 /// The largest `minCount`: so many pods are bound in one transaction.
 pub const MAX_GANG: usize = 500;
 /// Keeps a deleted PodGroup while it has pods that have not ended.

@@ -2,27 +2,15 @@
 //!
 //! It is stored outside the API under the digest of its secret, and holds the UID of its token's Secret. So it stops working
 //! when that Secret is deleted, by whatever means, and no other credential can redeem it, not even a Secret of the same name.
-//! Members of release 0.2 ignore the value.
 
-use std::ops::RangeInclusive;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use jiff::Timestamp;
-use quorate_api::object::Object;
 use quorate_api::status::{Reason, Status};
 use quorate_apiserver_auth::authenticate::bootstrap_token::{NAMESPACE, SECRET_PREFIX};
 use quorate_apiserver_storage::{Home, Storage, Stored, key, read_status, stored_status};
 use quorate_raft_store::{Compare, Consistency, KeyValue, Op, Outcome, Seconds, Transaction};
 
 const LIFETIME_SECONDS: u32 = 3600;
-/// The value of an invitation that names no token, as release 0.2 creates them.
-const UNBOUND: &str = "member";
-/// That release creates the token in its next request, so within this many revisions of the invitation.
-const UNBOUND_REVISIONS: RangeInclusive<u64> = 1..=100;
-/// It gives the token one hour, by the client's clock.
-const UNBOUND_LIFETIMES: RangeInclusive<i64> = 3000..=4200;
 
 /// An invitation that has been taken out of the store, so that no concurrent request can redeem it.
 pub(super) struct Claim {
@@ -37,9 +25,13 @@ fn key_of(digest: &str) -> Bytes {
     key::internal("invitations", digest)
 }
 
-/// `token_uid` is empty if the client names no token.
 pub(crate) async fn create(storage: &Storage, digest: &str, token_uid: &str) -> Result<(), Status> {
-    put(storage, digest, if token_uid.is_empty() { UNBOUND } else { token_uid }, LIFETIME_SECONDS).await
+    if token_uid.is_empty() {
+        return Err(Status::bad_request(
+            "an invitation needs ?tokenUid=; use `quorate member token` of 0.3.0 or later",
+        ));
+    }
+    put(storage, digest, token_uid, LIFETIME_SECONDS).await
 }
 
 async fn put(storage: &Storage, digest: &str, value: &str, seconds: u32) -> Result<(), Status> {
@@ -56,11 +48,6 @@ async fn find(storage: &Storage, key: Bytes) -> Result<KeyValue, Status> {
     storage.store().get(key, Consistency::Linearizable).await.map_err(read_status)?.0.ok_or_else(refusal)
 }
 
-fn expiration(token: &Object) -> Option<i64> {
-    let text = STANDARD.decode(token.get("/data/expiration")?.as_str()?).ok()?;
-    Some(std::str::from_utf8(&text).ok()?.parse::<Timestamp>().ok()?.as_second())
-}
-
 impl Claim {
     /// Reads the token of `user` again, since authentication may have found it in a cache.
     pub(super) async fn take(storage: &Storage, user: &str, secret: &str, now: Timestamp) -> Result<Self, Status> {
@@ -73,13 +60,7 @@ impl Claim {
         let token_uid = token.uid().ok_or_else(refusal)?.to_owned();
         let created = token.creation_timestamp().ok_or_else(refusal)?.timestamp().as_second();
         let expires = created + i64::from(LIFETIME_SECONDS);
-        let is_own = if invitation.value == UNBOUND {
-            UNBOUND_REVISIONS.contains(&stored.create_revision.0.saturating_sub(invitation.create_revision.0))
-                && expiration(&token).is_some_and(|end| UNBOUND_LIFETIMES.contains(&(end - created)))
-        } else {
-            invitation.value == token_uid
-        };
-        if !is_own || token.is_deleting() || expires <= now.as_second() {
+        if invitation.value != token_uid || token.is_deleting() || expires <= now.as_second() {
             return Err(refusal());
         }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use quorate_apiserver::registry::settings::Settings;
-use quorate_apiserver::storage::key;
+use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_storage::key;
 use quorate_raft_store::{Consistency, Range, prefix_end};
 use serde_json::{Value, json};
 

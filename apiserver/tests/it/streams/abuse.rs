@@ -2,7 +2,7 @@
 
 use http::Response;
 use hyper_util::rt::TokioIo;
-use quorate_apiserver::body::Body;
+use quorate_apiserver_outbound::body::Body;
 use tokio::io::AsyncWriteExt;
 
 use super::{Cluster, LIMIT, PODS, switched};

@@ -1,7 +1,6 @@
 //! Two tenants of a QuotaPool: one borrows all of it, and the other comes back for its guarantee, with a pod or a gang.
 
-use quorate_apiserver::Identity;
-use quorate_apiserver::identity::MASTERS;
+use quorate_apiserver_pki::identity::{Identity, MASTERS};
 use quorate_env::{Env, Random};
 use quorate_scheduler::tenancy::{Feature, install};
 use serde_json::{Value, json};

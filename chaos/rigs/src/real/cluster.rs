@@ -16,8 +16,8 @@ use tokio::runtime::Handle;
 
 use super::clock::ProcessClock;
 use super::contact::{Contact, Contacts, Leader};
-use super::disk::Disk;
 use super::reach::{CLIENT_URL, provoke_log_line};
+use quorate_lab::disk::Disk;
 
 pub(super) const PEER_PORT: u16 = 2380;
 /// From a start to the first answer that needs a leader, on a busy machine.

@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
 use super::contact::{Contacts, Leader};
-use super::disk::Disk;
 use super::network::Network;
 use crate::history::{Fault, FaultKind, Time};
 use crate::recorder::Recorder;
+use quorate_lab::disk::Disk;
 
 /// Which of the faults a lane knows, beside what the machine must have for them.
 pub const PROCESS_FAULTS: [FaultKind; 11] = [

@@ -16,7 +16,6 @@ use tower::util::BoxCloneSyncService;
 use super::clock::ProcessClock;
 use super::cluster::{Cluster, Home, Places, Program};
 use super::contact::Contacts;
-use super::disk::{self, Disk};
 use super::nemesis::partial::PartialNemesis;
 use super::nemesis::{self, NETWORK_FAULTS, PROCESS_FAULTS};
 use super::network::Network;
@@ -26,6 +25,7 @@ use crate::client::{Client, Member, TransportError};
 use crate::history::{Demands, FaultKind, History, Received, Revision, Time};
 use crate::recorder::{Hits, Recorder};
 use crate::workload::{self, Mix, Workload};
+use quorate_lab::disk::{self, Disk};
 
 /// Clients that stay with one member, and those that go to another when it fails them.
 const FAITHFUL: usize = 2;

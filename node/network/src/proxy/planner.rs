@@ -302,6 +302,7 @@ impl Key {
 
 /// A published port of one pod.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[expect(clippy::struct_field_names, reason = "the names in a node's saved state")]
 pub struct HostPort {
     pub host_ip: Option<Ipv4Addr>,
     pub host_port: u16,

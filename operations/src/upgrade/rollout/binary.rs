@@ -34,7 +34,7 @@ impl Binary {
         } else {
             tokio::fs::read(to).await.with_context(|| format!("--to {to}"))?
         };
-        let found = quorate_apiserver::pki::digest(&bytes);
+        let found = quorate_apiserver_pki::digest(&bytes);
         ensure!(
             found == sha256,
             "--sha256: the binary's digest is {found}; nothing was changed, check where it came from"

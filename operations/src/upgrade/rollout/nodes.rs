@@ -17,16 +17,18 @@ const NODES: Resource = Resource::new("v1", "nodes", "Node");
 
 pub(super) struct Node {
     pub(super) annotations: Annotations,
-    is_ready: bool,
+    pub(super) kubelet_version: String,
+    pub(super) is_ready: bool,
     is_unschedulable: bool,
 }
 
 impl Node {
-    fn of(node: &Value) -> Self {
+    pub(super) fn of(node: &Value) -> Self {
         let annotations = &node["metadata"]["annotations"];
         let is_ready = |own: &Value| own["type"] == "Ready" && own["status"] == "True";
         Self {
             annotations: Annotations::decode(|key| annotations[key].as_str()),
+            kubelet_version: text(node, "/status/nodeInfo/kubeletVersion").to_owned(),
             is_ready: items(node, "/status/conditions").iter().any(is_ready),
             is_unschedulable: node["spec"]["unschedulable"] == true,
         }

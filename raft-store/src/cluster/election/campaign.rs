@@ -48,8 +48,6 @@ struct Attempts {
     failed: u32,
     graces: u32,
     not_before: Instant,
-    /// Members of earlier versions refuse a pre-vote for a term below theirs.
-    highest_term: u64,
     /// In thousandths of the spread.
     jitter: u32,
 }
@@ -87,7 +85,7 @@ impl Campaign {
     async fn follow(&self) {
         let Elections { clock, lease, log, wake, .. } = &*self.elections;
         let mut next = clock.now();
-        let mut attempts = Attempts { failed: 0, graces: 0, not_before: next, highest_term: 0, jitter: self.draw() };
+        let mut attempts = Attempts { failed: 0, graces: 0, not_before: next, jitter: self.draw() };
         loop {
             let woken = tokio::select! {
                 () = clock.sleep_until(next) => false,
@@ -144,7 +142,7 @@ impl Campaign {
     async fn stand(&self, membership: &StoredMembership, attempts: &mut Attempts, limits: &Limits) {
         let Elections { clock, lease, log, .. } = &*self.elections;
         let before = log.position().0;
-        let won = clock.timeout(limits.round, self.pre_vote(membership, &mut attempts.highest_term)).await;
+        let won = clock.timeout(limits.round, self.pre_vote(membership)).await;
         let now = clock.now();
         let (elects, pause) = {
             let mut lease = lease.lock();
@@ -178,10 +176,10 @@ impl Campaign {
     }
 
     /// Whether a quorum would vote for this member.
-    async fn pre_vote(&self, membership: &StoredMembership, highest_term: &mut u64) -> bool {
+    async fn pre_vote(&self, membership: &StoredMembership) -> bool {
         let Elections { own, log, acknowledged, .. } = &*self.elections;
         let (vote, last) = log.position();
-        let term = vote.map_or(0, |vote| vote.leader_id.term).max(*highest_term) + 1;
+        let term = vote.map_or(0, |vote| vote.leader_id.term) + 1;
         let request = VoteRequest::new(Vote::new(term, *own), last);
         let mut open: BTreeSet<_> = membership.voter_ids().filter(|voter| voter != own).collect();
         let mut answers = FuturesUnordered::new();
@@ -205,7 +203,6 @@ impl Campaign {
             let Some((voter, answer)) = answers.next().await else { return false };
             open.remove(&voter);
             let Some(answer) = answer else { continue };
-            *highest_term = (*highest_term).max(answer.vote.map_or(0, |vote| vote.term));
             if answer.granted {
                 granted.insert(voter);
             } else {

@@ -62,8 +62,6 @@ pub(crate) enum Failure {
     Timeout(Duration),
     #[error("{0}")]
     Broken(String),
-    #[error("the member is of a version that does not know this call")]
-    UnknownCall,
 }
 
 impl Failure {
@@ -82,7 +80,6 @@ impl From<tonic::Status> for Failure {
         }
         match status.code() {
             tonic::Code::Unavailable => Self::Unreachable(status.message().to_owned()),
-            tonic::Code::Unimplemented => Self::UnknownCall,
             _ => Self::Broken(status.to_string()),
         }
     }

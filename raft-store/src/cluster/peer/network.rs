@@ -122,7 +122,7 @@ impl Connection {
             unreachable @ (Failure::Unreachable(_) | Failure::NotConnected(_) | Failure::Untrusted(_)) => {
                 RPCError::Unreachable(Unreachable::new(&unreachable))
             }
-            broken @ (Failure::Broken(_) | Failure::UnknownCall) => RPCError::Network(NetworkError::new(&broken)),
+            broken @ Failure::Broken(_) => RPCError::Network(NetworkError::new(&broken)),
         }
     }
 }
@@ -175,6 +175,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             if self.elections.tails.lock().skips(target, &first) {
                 return Ok(futures::stream::iter([Ok(Ok(first.prev_log_id))]).boxed());
             }
+            // The stream may have begun before the member introduced itself.
+            let routes = self.routes.clone();
+            let input = input.take_while(move |_| std::future::ready(!routes.is_shut_out(target)));
             let requests = futures::stream::iter([first]).chain(input).map(append).boxed();
             let answers = match self.link(Purpose::Log) {
                 Ok(mut log) => log.append(requests, self.limit()).await,

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 
-use super::link::Failure;
 use super::proto;
 use crate::cluster::election::Elections;
 use crate::cluster::membership_check::Admission;
@@ -41,8 +40,7 @@ impl Prober {
         let request =
             proto::EchoMessage { cluster_tag: self.admission.tag(), receiver: member, padding: PADDING.clone() };
 
-        // An earlier release has at least accepted the connection.
-        matches!(link.echo(request, limit).await, Ok(_) | Err(Failure::UnknownCall)).then_some(member)
+        link.echo(request, limit).await.is_ok().then_some(member)
     }
 
     /// What a leader needs to know to choose a successor.

@@ -138,9 +138,16 @@ impl PeerService {
         answers.map(move |answer| read(answer.map_err(stopped))).chain(last).boxed()
     }
 
-    pub(crate) async fn vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
+    fn check_candidate(&self, request: &proto::VoteRequest) -> Result<(), Status> {
         self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
-        self.elections.acknowledged.check(request.acknowledged)?;
+        if request.vote.is_some_and(|vote| self.prober.routes.is_shut_out(vote.member)) {
+            return Err(stopped("the candidate runs a release before 0.3.0"));
+        }
+        self.elections.acknowledged.check(request.acknowledged)
+    }
+
+    pub(crate) async fn vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
+        self.check_candidate(&request)?;
         let mut request = convert::read_vote_request(request)?;
         if let Some(refusal) = self.elections.refuse_vote(&request) {
             return Ok(convert::vote_response(&refusal));
@@ -153,8 +160,7 @@ impl PeerService {
 
     #[expect(clippy::unused_async, reason = "as all calls of a member are")]
     pub(crate) async fn pre_vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
-        self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
-        self.elections.acknowledged.check(request.acknowledged)?;
+        self.check_candidate(&request)?;
         Ok(convert::vote_response(&self.elections.pre_vote(&convert::read_vote_request(request)?)))
     }
 
@@ -247,9 +253,7 @@ impl PeerService {
             Proposal::Etcd(command)
         } else {
             let decoded = entry::decode_transaction(&transaction).map_err(damaged)?;
-            // The sender has checked it against the cluster's level, which this member may not have applied yet.
-            limits::check(&decoded, crate::FEATURE_LEVEL)
-                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            limits::check(&decoded).map_err(|error| Status::invalid_argument(error.to_string()))?;
             Proposal::Transaction(transaction)
         };
         let id = RequestId { origin, sequence };
@@ -348,7 +352,10 @@ impl PeerService {
         let is_on_record = is_peer && id == caller.id && incarnation == caller.incarnation;
         let acknowledged = Some(if is_on_record { self.elections.acknowledged.by(id) } else { 0 });
         if is_peer {
-            group.members.met(if own.formed { proto::Member { id, ..caller } } else { caller });
+            let caller = if own.formed { proto::Member { id, ..caller } } else { caller };
+            if self.prober.routes.accepts(&caller) {
+                group.members.met(caller);
+            }
         }
         let feature_level = group.machine.scalars().feature_level;
         Ok(proto::Meeting {

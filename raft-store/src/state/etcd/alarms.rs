@@ -10,8 +10,6 @@ use crate::proto::etcd::quorate::etcd::v1::Refusal;
 use crate::proto::etcd::quorate::etcd::v1::command::Command;
 
 pub(crate) const KEY: &[u8] = b"etcd-alarms";
-/// Members below it know no alarms of clients.
-pub(crate) const FEATURE_LEVEL: u32 = 5;
 
 /// Those that clients have raised.
 pub(crate) fn raised(view: &dyn View) -> Result<Vec<AlarmMember>, DiskError> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::keys::bounds;
-use crate::limits::MAX_TRANSACTION_PARTS;
+use crate::limits::MAX_TXN_OPS;
 use crate::model::WatchRange;
 use crate::proto::etcd::etcdserverpb::compare::{CompareResult, TargetUnion};
 use crate::proto::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -33,7 +33,7 @@ pub(crate) fn all_ops(request: &TxnRequest, holds: &dyn Fn(&Request) -> bool) ->
 /// A command that another member has checked by its own, perhaps narrower, limits.
 pub(crate) fn command(command: &Command) -> Result<(), Known> {
     match &command.command {
-        Some(Kind::Txn(request)) => txn(request, MAX_TRANSACTION_PARTS),
+        Some(Kind::Txn(request)) => txn(request, MAX_TXN_OPS),
         Some(Kind::Grant(_) | Kind::Revoke(_) | Kind::Compact(_) | Kind::Access(_) | Kind::Alarm(_)) | None => Ok(()),
     }
 }

@@ -4,9 +4,10 @@ use quorate_api::status::Status;
 use quorate_apiserver_registry::guard::Guards;
 use quorate_apiserver_registry::ledger::devices;
 use quorate_apiserver_storage::fence::fenced_off;
-use quorate_raft_store::{Compare, MAX_TRANSACTION_BYTES, Numbering, Op, Outcome, Revision, Transaction};
+use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
 
 use super::Writer;
+use super::versions::MAX_RECORD_BYTES;
 use crate::chain::stages::Stage;
 
 /// What an attempt came to.
@@ -72,9 +73,9 @@ impl Writer<'_> {
     ) -> Result<Step<Revision>, Refused> {
         // The larger transactions of feature level 7 are for several objects; the limit of one stays.
         if let Op::Put { value, .. } = &op
-            && value.len() > MAX_TRANSACTION_BYTES
+            && value.len() > MAX_RECORD_BYTES
         {
-            let why = format!("the object has {} bytes, the limit is {MAX_TRANSACTION_BYTES}", value.len());
+            let why = format!("the object has {} bytes, the limit is {MAX_RECORD_BYTES}", value.len());
             return Err(Refused::ByStore(Status::too_large(&why)));
         }
         let operation = match (&object, &op) {

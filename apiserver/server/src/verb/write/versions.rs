@@ -6,7 +6,6 @@ use quorate_api::status::Status;
 use quorate_apiserver_registry::custom::Custom;
 use quorate_apiserver_registry::custom::catalog::{GROUP, PLURAL};
 use quorate_apiserver_storage::{Stored, stored_status};
-use quorate_raft_store::MAX_TRANSACTION_BYTES;
 
 use super::owners::{Owners, encodes_managers};
 use super::{Refused, Writer, open};
@@ -14,8 +13,10 @@ use crate::convert_on_read;
 use crate::memory::weight::COPIES;
 use crate::verb::write::conversion_replay;
 
+/// The largest stored object, far enough below the limit of a transaction.
+pub(super) const MAX_RECORD_BYTES: usize = 8 << 20;
 /// The largest record that keeps its managers; the rest of a transaction is for keys, compares and guards.
-const MAX_MANAGED_RECORD_BYTES: usize = MAX_TRANSACTION_BYTES - (64 << 10);
+const MAX_MANAGED_RECORD_BYTES: usize = MAX_RECORD_BYTES - (64 << 10);
 
 impl Writer<'_> {
     /// With today's defaults and form, so that an update is not taken to change them.

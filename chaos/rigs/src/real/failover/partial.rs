@@ -15,7 +15,7 @@ use super::pulse::{Pulse, Writers};
 use super::{MEMBERS, SETTLE_DEADLINE, SETTLED_WRITES, WARM_UP};
 use crate::liveness;
 use crate::real::cluster::{Cluster, Places, Program, folders};
-use crate::real::disk::Disk;
+use quorate_lab::disk::Disk;
 
 /// The gap of a sample in which writes did not resume.
 pub(super) const NEVER: Duration = Duration::MAX;

@@ -12,7 +12,7 @@ use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::Maintenan
 use super::processes::stop;
 use super::{Hit, Scene};
 use crate::real::cluster::Cluster;
-use crate::real::disk::Disk;
+use quorate_lab::disk::Disk;
 
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(20);
 /// For a log to grow under the clients' writes.

@@ -15,8 +15,8 @@ use crate::client::Member;
 use crate::history::{Fault, Time};
 use crate::liveness::{self, Probe};
 use crate::real::cluster::Cluster;
-use crate::real::disk::Disk;
 use crate::recorder::Recorder;
+use quorate_lab::disk::Disk;
 
 /// Tells "late" from "never" on a busy machine. The simulation and `failover` hold the store to the strict bound.
 const LIVENESS_BOUND: Duration = Duration::from_secs(45);

@@ -13,7 +13,7 @@ use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::Maintenan
 use super::{Hit, Scene};
 use crate::history::FaultKind;
 use crate::real::cluster::Cluster;
-use crate::real::disk::Disk;
+use quorate_lab::disk::Disk;
 
 /// Below a heartbeat, around an election, beyond every lease of leadership, beyond a watcher's patience.
 const STANDSTILL_MS: [u64; 5] = [20, 150, 400, 1500, 6000];

@@ -20,12 +20,12 @@ use super::verdict::Verdict;
 use crate::history::{FaultKind, History};
 use crate::real::clock::ProcessClock;
 use crate::real::cluster::{Cluster, Home, Places, Program, SERVE_DEADLINE};
-use crate::real::disk::{self, Disk};
 use crate::real::failover::MEMBERS;
 use crate::real::nemesis;
 use crate::real::network::Network;
 use crate::real::run::{ended_badly, panics};
 use crate::recorder::Recorder;
+use quorate_lab::disk::{self, Disk};
 
 /// Revisions that the traffic must write before the first fault, and again after the last.
 const QUIET_REVISIONS: i64 = 120;

@@ -126,8 +126,7 @@ impl Arrival {
 
     fn complete(&self, disk: &dyn StateDisk, last: &CheckpointPiece) -> Result<Checkpoint, DiskError> {
         let partial = self.end().ok_or_else(abandoned)?;
-        // Members of an earlier version do not say what it must have come to.
-        if !last.files.is_empty() && last.files != partial.sums.0 {
+        if last.files != partial.sums.0 {
             return Err(DiskError::Corrupt("a checkpoint has not arrived as it was sent".to_owned()));
         }
         finish(disk, &partial.checkpoint, partial.state, &last.files)?;

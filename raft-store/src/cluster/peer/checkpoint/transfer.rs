@@ -88,7 +88,6 @@ impl Transfer {
             let limit = self.routes.links().timing().stretch(ANSWER_LIMIT);
             match self.link()?.arrived(ArrivedRequest { cluster_tag, receiver, transfer }, limit).await {
                 Ok(answer) => return Ok(answer.pieces),
-                Err(Failure::UnknownCall) => return Ok(0),
                 Err(failure) if self.clock.now() >= deadline => return Err(failure),
                 Err(_away) => self.clock.sleep(ASK_AGAIN).await,
             }
