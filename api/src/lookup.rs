@@ -42,7 +42,7 @@ pub fn entry<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     map.get(Name::ref_cast(name))
 }
 
-pub fn entry_mut<'a>(map: &'a mut Map<String, Value>, name: &str) -> Option<&'a mut Value> {
+pub(crate) fn entry_mut<'a>(map: &'a mut Map<String, Value>, name: &str) -> Option<&'a mut Value> {
     map.get_mut(Name::ref_cast(name))
 }
 

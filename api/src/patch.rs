@@ -14,7 +14,7 @@ use thiserror::Error;
 
 /// What one patch may shift or walk again, counted as JSON. Ten thousand small steps that each go over a whole large
 /// value would take minutes.
-pub const MAX_REVISITED_BYTES: usize = 16 << 20;
+pub(crate) const MAX_REVISITED_BYTES: usize = 16 << 20;
 
 /// Counts towards [`MAX_REVISITED_BYTES`].
 #[derive(Default)]

@@ -128,7 +128,7 @@ impl Resource {
         GroupKind::new(&self.group, &self.kind)
     }
 
-    pub fn gvr(&self, version: &str) -> Gvr {
+    pub(crate) fn gvr(&self, version: &str) -> Gvr {
         Gvr::new(&self.group, version, &self.plural)
     }
 

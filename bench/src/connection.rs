@@ -97,7 +97,7 @@ impl Pool {
         Ok(())
     }
 
-    pub async fn ensure_namespace(&self, name: &str) -> Result<()> {
+    pub(crate) async fn ensure_namespace(&self, name: &str) -> Result<()> {
         let object = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
         self.ensure("/api/v1/namespaces", &object).await
     }

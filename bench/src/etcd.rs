@@ -26,7 +26,7 @@ pub mod proto {
 pub use proto::etcdserverpb;
 
 pub const PUT: &str = "/etcdserverpb.KV/Put";
-pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
+pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
@@ -50,7 +50,7 @@ pub fn prefixed(prefix: &str) -> RangeRequest {
 }
 
 /// A channel to the member that leads: there a write has no further way than it must.
-pub async fn open_leader(endpoints: &[String], connections: usize) -> Result<Channel> {
+pub(crate) async fn open_leader(endpoints: &[String], connections: usize) -> Result<Channel> {
     for endpoint in endpoints {
         let probe = Channel::open(endpoint, 1).await?;
         let answer = probe.client(0).method(STATUS)?.call(frame(&StatusRequest::default())?).await?;
@@ -64,7 +64,7 @@ pub async fn open_leader(endpoints: &[String], connections: usize) -> Result<Cha
 
 /// Puts one key after another, from `next` in steps of `step`, up to `end`.
 #[derive(Debug)]
-pub struct Putter {
+pub(crate) struct Putter {
     method: Method,
     prefix: String,
     value: Bytes,
@@ -75,7 +75,7 @@ pub struct Putter {
 
 impl Putter {
     /// As many as `clients`, who share the keys up to `end`.
-    pub fn all(channel: &Channel, clients: usize, prefix: &str, value: &Bytes, end: usize) -> Result<Vec<Self>> {
+    pub(crate) fn all(channel: &Channel, clients: usize, prefix: &str, value: &Bytes, end: usize) -> Result<Vec<Self>> {
         let one = |client: usize| {
             let method = channel.client(client).method(PUT)?;
             let (prefix, value) = (prefix.to_owned(), value.clone());

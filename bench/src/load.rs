@@ -9,9 +9,9 @@ use crate::connection::{Call, Client, Pool};
 use crate::latency::Latencies;
 
 /// A client that is refused this often has nothing more to show.
-pub const MAX_ERRORS_PER_CLIENT: usize = 100;
+pub(crate) const MAX_ERRORS_PER_CLIENT: usize = 100;
 /// Requests made ready before the clock runs, at most (about a kilobyte each).
-pub const MAX_PREPARED: usize = 400_000;
+pub(crate) const MAX_PREPARED: usize = 400_000;
 
 /// Where a client takes its next request from; `None` ends it.
 pub type Source = Box<dyn FnMut() -> Option<Call> + Send>;
@@ -71,7 +71,7 @@ pub async fn drive(pool: &Pool, sources: Vec<Source>, duration: Duration) -> Res
 
 /// Drives all callers at once until `duration` is over or they end.
 #[expect(clippy::disallowed_methods, reason = "it measures real time")]
-pub async fn drive_all(callers: impl IntoIterator<Item: Caller>, duration: Duration) -> Result<Outcome> {
+pub(crate) async fn drive_all(callers: impl IntoIterator<Item: Caller>, duration: Duration) -> Result<Outcome> {
     let started = Instant::now();
     let mut clients = JoinSet::new();
     for caller in callers {

@@ -20,7 +20,7 @@ pub struct Memory {
 }
 
 /// CPU milliseconds that `pids` have used together.
-pub fn cpu_milliseconds(pids: &[u32]) -> Result<u64> {
+pub(crate) fn cpu_milliseconds(pids: &[u32]) -> Result<u64> {
     let mut sum = 0;
     for pid in pids {
         sum += cpu_of_stat(&read(*pid, "stat")?).with_context(|| format!("CPU time of {pid}"))?;
@@ -41,7 +41,7 @@ pub fn memory(pids: &[u32]) -> Result<Memory> {
 }
 
 /// Lets [`Memory::peak`] begin anew at what is resident now.
-pub fn forget_peak(pids: &[u32]) -> Result<()> {
+pub(crate) fn forget_peak(pids: &[u32]) -> Result<()> {
     let forget = |pid| std::fs::write(format!("/proc/{pid}/clear_refs"), "5").with_context(|| format!("peak of {pid}"));
     pids.iter().try_for_each(forget)
 }

@@ -46,7 +46,7 @@ pub async fn ready_nodes(pool: &Pool) -> Result<usize> {
 
 /// Fails when no further node has become Ready for [`DEADLINE`].
 #[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
-pub async fn await_nodes(pool: &Pool, wanted: usize) -> Result<()> {
+pub(crate) async fn await_nodes(pool: &Pool, wanted: usize) -> Result<()> {
     let (mut most, mut progress) = (0, Instant::now());
     loop {
         let asked = Instant::now();

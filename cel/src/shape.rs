@@ -126,7 +126,7 @@ impl Shape {
         self.changed(|facts| facts.size_max = size)
     }
 
-    pub fn keys_at_most(self, bytes: u64) -> Self {
+    pub(crate) fn keys_at_most(self, bytes: u64) -> Self {
         self.changed(|map| map.key = Some(Self::string().at_most(bytes)))
     }
 

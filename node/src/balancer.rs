@@ -112,11 +112,6 @@ impl Handle {
         self.watch(started);
     }
 
-    /// Cut every connection, so that clients make new ones.
-    pub fn cut_all(&self) {
-        self.pool.lock().cut_all();
-    }
-
     fn watch(&self, started: Vec<Started>) {
         for member in started {
             let (Self { pool, probe, env, .. }, mut demand) = (self.clone(), self.demand.subscribe());

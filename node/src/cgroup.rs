@@ -82,7 +82,7 @@ impl Cgroups {
     }
 
     /// Whether a container can be ended as a whole for want of memory: where version 2 counts it.
-    pub fn end_as_a_whole(&self) -> bool {
+    pub(crate) fn end_as_a_whole(&self) -> bool {
         self.ends_whole
     }
 
@@ -113,7 +113,7 @@ impl Cgroups {
     }
 
     /// The parent of a pod's sandbox and containers.
-    pub fn pod_path(&self, pod: &Pod) -> PathBuf {
+    pub(crate) fn pod_path(&self, pod: &Pod) -> PathBuf {
         self.placed(self.qos_path(qos(pod)).join(format!("pod{}", PodKey::of(pod).uid)))
     }
 

@@ -216,24 +216,24 @@ impl Config {
         self.addresses.first().copied()
     }
 
-    pub fn pods_dir(&self) -> PathBuf {
+    pub(crate) fn pods_dir(&self) -> PathBuf {
         self.root_dir.join("pods")
     }
 
-    pub fn pod_dir(&self, uid: &str) -> PathBuf {
+    pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
         self.pods_dir().join(uid)
     }
 
     /// As upstream's, below the node's directory.
-    pub fn seccomp_dir(&self) -> PathBuf {
+    pub(crate) fn seccomp_dir(&self) -> PathBuf {
         self.root_dir.join("seccomp")
     }
 
-    pub fn pod_logs_dir(&self) -> PathBuf {
+    pub(crate) fn pod_logs_dir(&self) -> PathBuf {
         self.root_dir.join("logs")
     }
 
-    pub fn containerd_dir(&self) -> PathBuf {
+    pub(crate) fn containerd_dir(&self) -> PathBuf {
         self.root_dir.join("containerd")
     }
 
@@ -257,7 +257,7 @@ impl Config {
     }
 
     /// Where the network part keeps its allocations.
-    pub fn network_dir(&self) -> PathBuf {
+    pub(crate) fn network_dir(&self) -> PathBuf {
         self.root_dir.join("network")
     }
 }

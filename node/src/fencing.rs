@@ -33,9 +33,9 @@ use crate::config::{Config, RuntimeChoice};
 use crate::proto;
 
 /// Set to `true` on a node that enforces Leases.
-pub const NODE_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
+pub(crate) const NODE_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 /// The variable in which a container finds its fencing token.
-pub const EPOCH_VARIABLE: &str = "QUORATE_FENCING_EPOCH";
+pub(crate) const EPOCH_VARIABLE: &str = "QUORATE_FENCING_EPOCH";
 /// The longest value of those annotations: all pods of the node share one request.
 const NAME_MAX: usize = 320;
 /// A wait for a Lease is reported once it has taken this long.
@@ -43,7 +43,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// A handle to the node's Leases.
 #[derive(Clone)]
-pub struct Fencing(Arc<Shared>);
+pub(crate) struct Fencing(Arc<Shared>);
 
 impl std::fmt::Debug for Fencing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -81,7 +81,7 @@ pub struct ImageError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PullPolicy {
+pub(crate) enum PullPolicy {
     Always,
     IfNotPresent,
     Never,
@@ -89,7 +89,7 @@ pub enum PullPolicy {
 
 impl PullPolicy {
     /// The policy the specification names, else the one its image's tag implies.
-    pub fn of(container: &ContainerSpec) -> Self {
+    pub(crate) fn of(container: &ContainerSpec) -> Self {
         match container.image_pull_policy.as_deref() {
             Some("Always") => Self::Always,
             Some("Never") => Self::Never,

@@ -22,7 +22,7 @@ const FOLLOW_PERIOD: Duration = Duration::from_millis(100);
 /// Whether the container has ended is asked this often.
 const ENDED_PERIOD: Duration = Duration::from_millis(500);
 /// Text waiting for a slow client; the reader pauses then.
-pub const CHUNKS_MAX: usize = 16;
+pub(crate) const CHUNKS_MAX: usize = 16;
 /// Lines are handed on in chunks of about this size.
 const CHUNK_BYTES: usize = 32 * 1024;
 /// Block in which a log is searched backwards for its last lines.

@@ -45,7 +45,7 @@ impl LookError {
 }
 
 /// Whether containers can be held to profiles of AppArmor.
-pub async fn has_apparmor(is_simulated: bool) -> bool {
+pub(crate) async fn has_apparmor(is_simulated: bool) -> bool {
     is_simulated || tokio::fs::read_to_string(APPARMOR).await.is_ok_and(|text| text.starts_with('Y'))
 }
 
@@ -146,7 +146,7 @@ impl Levels {
         Self { memory, pids: free(SIMULATED_PIDS), node_disk: disk, image_disk: disk }
     }
 
-    pub async fn of_machine(directory: PathBuf, images: PathBuf) -> Result<Self, LookError> {
+    pub(crate) async fn of_machine(directory: PathBuf, images: PathBuf) -> Result<Self, LookError> {
         blocking(move || {
             let running = read(LOADAVG)?;
             let running = running.split('/').nth(1).and_then(|rest| rest.split(' ').next()?.parse::<i64>().ok());
@@ -257,7 +257,7 @@ pub(crate) fn simulated_system_info(runtime: &crate::runtime::RuntimeVersion) ->
     }
 }
 
-pub fn system_info(runtime: &crate::runtime::RuntimeVersion) -> NodeSystemInfo {
+pub(crate) fn system_info(runtime: &crate::runtime::RuntimeVersion) -> NodeSystemInfo {
     let kernel = nix::sys::utsname::uname();
     let text = |value: &std::ffi::OsStr| value.to_string_lossy().into_owned();
     // Each of them may be missing on a machine that is well.

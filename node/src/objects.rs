@@ -154,7 +154,7 @@ impl Objects {
         found
     }
 
-    pub async fn wait_for_services(&self) {
+    pub(crate) async fn wait_for_services(&self) {
         if let Err(error) = self.services.wait_until_ready().await {
             tracing::debug!(%error, "services are not watched any more");
         }

@@ -107,7 +107,7 @@ pub fn restart_policy(pod: &Pod) -> RestartPolicy {
 }
 
 /// The policy that decides over one container.
-pub fn container_restart_policy(pod: &Pod, kind: ContainerKind, container: &ContainerSpec) -> RestartPolicy {
+pub(crate) fn container_restart_policy(pod: &Pod, kind: ContainerKind, container: &ContainerSpec) -> RestartPolicy {
     let own = container.restart_policy.as_deref();
     match kind {
         ContainerKind::Sidecar => RestartPolicy::Always,
@@ -143,7 +143,7 @@ pub(crate) fn matching_action(container: &ContainerSpec, exit_code: i32) -> Opti
     rules.find(|rule| rule.exit_codes.as_ref().is_some_and(fits)).map(|rule| rule.action.as_str())
 }
 
-pub fn init_kind(container: &ContainerSpec) -> ContainerKind {
+pub(crate) fn init_kind(container: &ContainerSpec) -> ContainerKind {
     if container.restart_policy.as_deref() == Some("Always") { ContainerKind::Sidecar } else { ContainerKind::Init }
 }
 
@@ -186,7 +186,7 @@ pub fn host_network(pod: &Pod) -> bool {
 }
 
 /// The grace period of the specification, at least a second: nothing is killed without any notice.
-pub fn spec_grace(pod: &Pod) -> Duration {
+pub(crate) fn spec_grace(pod: &Pod) -> Duration {
     let seconds = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
     Duration::from_secs(seconds.unwrap_or(DEFAULT_GRACE_SECONDS).max(1).unsigned_abs())
 }
@@ -200,7 +200,7 @@ pub fn grace(pod: &Pod) -> Duration {
 }
 
 /// Whether the machine needs the pod: such pods end last, and are not given up for want of room.
-pub fn is_critical(pod: &Pod) -> bool {
+pub(crate) fn is_critical(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.priority).is_some_and(|priority| priority >= SYSTEM_CRITICAL_PRIORITY)
         || origin::is_static(pod)
 }

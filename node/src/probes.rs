@@ -137,7 +137,7 @@ impl Prober {
     }
 
     /// The pod is ending: nothing is restarted any more, but whoever still serves is told apart from who does not.
-    pub fn wind_down(&mut self, observed: &PodObservation) {
+    pub(crate) fn wind_down(&mut self, observed: &PodObservation) {
         self.drop_ended(observed);
         for probed in self.running.values() {
             probed.others.cancel();

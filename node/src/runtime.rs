@@ -22,22 +22,22 @@ pub use health::RuntimeHealth;
 pub use simulated::SimulatedRuntime;
 
 /// Labels by which everything in the runtime is found again after a restart of the agent.
-pub const LABEL_POD_NAME: &str = "io.kubernetes.pod.name";
-pub const LABEL_POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
+pub(crate) const LABEL_POD_NAME: &str = "io.kubernetes.pod.name";
+pub(crate) const LABEL_POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 pub const LABEL_POD_UID: &str = "io.kubernetes.pod.uid";
 pub const LABEL_CONTAINER_NAME: &str = "io.kubernetes.container.name";
 /// The node whose agent made a sandbox: others may use the same runtime.
-pub const LABEL_NODE: &str = "quorate.io/node";
+pub(crate) const LABEL_NODE: &str = "quorate.io/node";
 /// The image as the pod's specification names it: when it changes, the container is replaced.
-pub const ANNOTATION_IMAGE: &str = "node.quorate.io/image";
+pub(crate) const ANNOTATION_IMAGE: &str = "node.quorate.io/image";
 /// What the container is to its pod: `init`, `sidecar`, `main` or `ephemeral`.
-pub const ANNOTATION_KIND: &str = "node.quorate.io/container-kind";
+pub(crate) const ANNOTATION_KIND: &str = "node.quorate.io/container-kind";
 /// The restart policy that decides over the container: `Always`, `OnFailure` or `Never`.
-pub const ANNOTATION_RESTART_POLICY: &str = "node.quorate.io/restart-policy";
+pub(crate) const ANNOTATION_RESTART_POLICY: &str = "node.quorate.io/restart-policy";
 /// The file on the host that is mounted at the container's `terminationMessagePath`.
-pub const ANNOTATION_MESSAGE_FILE: &str = "node.quorate.io/termination-message-file";
+pub(crate) const ANNOTATION_MESSAGE_FILE: &str = "node.quorate.io/termination-message-file";
 /// Seconds the container was promised for its end, for a pod whose object is gone.
-pub const ANNOTATION_GRACE: &str = "node.quorate.io/grace-period-seconds";
+pub(crate) const ANNOTATION_GRACE: &str = "node.quorate.io/grace-period-seconds";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sandbox {
@@ -289,7 +289,7 @@ impl Runtime {
     }
 
     /// What each running container of a pod has written into its own file system, by name.
-    pub async fn written_bytes(&self, uid: &str) -> Result<BTreeMap<String, u64>, RuntimeError> {
+    pub(crate) async fn written_bytes(&self, uid: &str) -> Result<BTreeMap<String, u64>, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.written_bytes(uid).await,
             Self::Simulated(_) => Ok(BTreeMap::new()),
@@ -328,12 +328,12 @@ impl Runtime {
         Ok(())
     }
 
-    pub async fn reopen_log(&self, id: &str) -> Result<(), RuntimeError> {
+    pub(crate) async fn reopen_log(&self, id: &str) -> Result<(), RuntimeError> {
         delegate!(self, runtime => runtime.reopen_log(id).await)
     }
 
     /// Where images are kept, if the runtime tells.
-    pub async fn images_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
+    pub(crate) async fn images_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.images_dir().await,
             Self::Simulated(_) => Ok(None),
@@ -354,21 +354,26 @@ impl Runtime {
     }
 
     /// The URL at which the runtime serves one interactive command.
-    pub async fn exec_url(&self, id: &str, command: Vec<String>, streams: Streams) -> Result<String, RuntimeError> {
+    pub(crate) async fn exec_url(
+        &self,
+        id: &str,
+        command: Vec<String>,
+        streams: Streams,
+    ) -> Result<String, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.exec_url(id, command, streams).await,
             Self::Simulated(_) => Err(RuntimeError::NotSimulated("exec")),
         }
     }
 
-    pub async fn attach_url(&self, id: &str, streams: Streams) -> Result<String, RuntimeError> {
+    pub(crate) async fn attach_url(&self, id: &str, streams: Streams) -> Result<String, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.attach_url(id, streams).await,
             Self::Simulated(_) => Err(RuntimeError::NotSimulated("attach")),
         }
     }
 
-    pub async fn port_forward_url(&self, sandbox_id: &str, ports: Vec<i32>) -> Result<String, RuntimeError> {
+    pub(crate) async fn port_forward_url(&self, sandbox_id: &str, ports: Vec<i32>) -> Result<String, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.port_forward_url(sandbox_id, ports).await,
             Self::Simulated(_) => Err(RuntimeError::NotSimulated("port-forward")),

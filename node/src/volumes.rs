@@ -183,7 +183,7 @@ impl Volumes {
     }
 
     /// Where a mounted claim or CSI volume of a pod is on the node.
-    pub fn persistent_path(&self, uid: &str, volume: &str) -> Option<PathBuf> {
+    pub(crate) fn persistent_path(&self, uid: &str, volume: &str) -> Option<PathBuf> {
         self.persistent.as_ref()?.place(uid, volume).map(|(path, _)| path)
     }
 
@@ -374,7 +374,7 @@ impl Volumes {
     }
 
     /// Whether the pod has content that changes with API objects or with time.
-    pub fn has_content(pod: &Pod) -> bool {
+    pub(crate) fn has_content(pod: &Pod) -> bool {
         pod.spec
             .iter()
             .flat_map(|spec| spec.volumes.iter().flatten())
@@ -421,7 +421,7 @@ impl Volumes {
     }
 
     /// Remove everything that is left of a pod.
-    pub async fn remove_pod_dir(&self, uid: &str) -> Result<(), VolumeError> {
+    pub(crate) async fn remove_pod_dir(&self, uid: &str) -> Result<(), VolumeError> {
         self.remove_tree(self.pod_dir(uid)).await
     }
 

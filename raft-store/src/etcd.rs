@@ -126,6 +126,8 @@ impl Etcd {
     }
 
     /// The gRPC services, to be served where clients expect them.
+    // Compiled in the caller's crate, which the dev profile does not optimise.
+    #[inline]
     pub fn routes(&self) -> Routes {
         // Clients may compress what they send, and are then answered likewise.
         macro_rules! service {

@@ -209,11 +209,6 @@ impl Store {
         self.0.hub.head()
     }
 
-    /// Follow [`Store::head`].
-    pub fn subscribe_head(&self) -> watch::Receiver<Revision> {
-        self.0.hub.subscribe_head()
-    }
-
     /// The oldest revision that can still be read.
     pub fn compacted(&self) -> Revision {
         Revision(self.0.machine.scalars().compacted)

@@ -172,7 +172,7 @@ impl Etcd {
         clients.join(",")
     }
 
-    pub fn entrance(&self) -> Entrance {
+    pub(crate) fn entrance(&self) -> Entrance {
         Entrance { urls: self.endpoints(), authority: self.authority.clone() }
     }
 
@@ -189,7 +189,7 @@ impl Etcd {
     }
 
     /// etcdctl with all members as its endpoints.
-    pub fn ctl(&self, words: &[&str]) -> Result<Told> {
+    pub(crate) fn ctl(&self, words: &[&str]) -> Result<Told> {
         self.ctl_at(&self.endpoints(), words, "")
     }
 
@@ -201,7 +201,7 @@ impl Etcd {
         command
     }
 
-    pub fn ctl_at(&self, endpoints: &str, words: &[&str], input: &str) -> Result<Told> {
+    pub(crate) fn ctl_at(&self, endpoints: &str, words: &[&str], input: &str) -> Result<Told> {
         let mut command = self.command(endpoints, words);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().context("etcdctl")?;

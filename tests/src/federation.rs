@@ -80,7 +80,7 @@ impl Federation {
     }
 
     /// Adds a machine on which nothing runs.
-    pub fn add_machine(&mut self, name: &str) -> Result<usize> {
+    pub(crate) fn add_machine(&mut self, name: &str) -> Result<usize> {
         ensure!(self.machine(name).is_err(), "a machine named {name:?} exists already");
         let index = self.machines.len();
         let (address, _prefix) = self.lab.add_node(index)?;

@@ -56,7 +56,7 @@ pub struct History {
 
 impl History {
     /// The longest time between two acknowledgements that a fault may have caused: those before and after it do not count.
-    pub fn gap_around(&self, fault: &Range<Duration>) -> Duration {
+    pub(crate) fn gap_around(&self, fault: &Range<Duration>) -> Duration {
         let mut times: Vec<Duration> = self.acknowledged().map(|(_, _, _, at)| at).collect();
         times.sort();
         let around = times.windows(2).filter(|pair| pair[1] >= fault.start && pair[0] <= fault.end);
@@ -156,7 +156,7 @@ impl Recorder {
     }
 
     /// One more writer, which creates objects one after another. `client` must send each request once.
-    pub fn write_through(&mut self, writer: &str, client: kube::Client) {
+    pub(crate) fn write_through(&mut self, writer: &str, client: kube::Client) {
         let (run, writer, started) = (self.run.clone(), writer.to_owned(), self.started);
         let (stop, writes) = (self.stop.clone(), self.writes.clone());
         self.writers.push(tokio::spawn(async move {
@@ -173,7 +173,7 @@ impl Recorder {
     }
 
     /// One more watcher of the history's objects, open from now on.
-    pub async fn watch_through(&mut self, watcher: &str, client: kube::Client) -> Result<()> {
+    pub(crate) async fn watch_through(&mut self, watcher: &str, client: kube::Client) -> Result<()> {
         let api: Api<ConfigMap> = Api::default_namespaced(client);
         let selector = format!("{LABEL}={}", self.run);
         let list = api.list(&ListParams::default().labels(&selector)).await.context("list before the watch")?;

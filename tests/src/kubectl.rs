@@ -38,7 +38,7 @@ impl Kubectl {
     }
 
     /// The exit code, standard output and standard error of a command that may fail.
-    pub fn try_run(&self, words: &[&str]) -> Result<(Option<i32>, String, String)> {
+    pub(crate) fn try_run(&self, words: &[&str]) -> Result<(Option<i32>, String, String)> {
         let output = self.command(words).output().context("kubectl")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok((output.status.code(), text(&output.stdout), text(&output.stderr)))

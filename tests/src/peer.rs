@@ -27,11 +27,6 @@ pub struct Server {
 }
 
 impl Server {
-    /// kube-apiserver on etcd.
-    pub fn kube_apiserver(programs: &Path, directory: &Path) -> Result<Self> {
-        Self::kube_apiserver_with(programs, directory, "")
-    }
-
     /// kube-apiserver on etcd, with more flags, separated by spaces.
     pub fn kube_apiserver_with(programs: &Path, directory: &Path, flags: &str) -> Result<Self> {
         let mut command = Command::new(tools::repository().join("tests/peers/serve"));
@@ -40,7 +35,7 @@ impl Server {
     }
 
     /// kube-apiserver on a store that runs already.
-    pub fn kube_apiserver_on(programs: &Path, directory: &Path, stores: &str) -> Result<Self> {
+    pub(crate) fn kube_apiserver_on(programs: &Path, directory: &Path, stores: &str) -> Result<Self> {
         let mut command = Command::new(tools::repository().join("tests/peers/serve"));
         command.arg(directory).env("PEERS_BIN", programs).env("ETCD_SERVERS", stores);
         Self::start("kube-apiserver", directory, command)

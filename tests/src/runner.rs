@@ -11,7 +11,7 @@ use anyhow::Result;
 use selection::Selection;
 
 /// The exit status of a run that has no test to run. `tests/make/steps.py` then tries the other harnesses.
-pub const NO_MATCH: u8 = 3;
+pub(crate) const NO_MATCH: u8 = 3;
 
 /// See the module.
 #[derive(Debug)]

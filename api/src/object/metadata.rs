@@ -257,7 +257,7 @@ impl Object {
     }
 
     /// An empty list takes the field away.
-    pub fn set_finalizers<T: Into<String>>(&mut self, finalizers: impl IntoIterator<Item = T>) {
+    pub(crate) fn set_finalizers<T: Into<String>>(&mut self, finalizers: impl IntoIterator<Item = T>) {
         let items: Vec<Value> = finalizers.into_iter().map(|item| Value::from(item.into())).collect();
         self.set_metadata("finalizers", (!items.is_empty()).then_some(Value::Array(items)));
     }

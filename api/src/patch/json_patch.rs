@@ -6,9 +6,9 @@ use super::{Effort, PatchError};
 use crate::codec::{Extent, MAX_DEPTH};
 
 /// Operations in one patch.
-pub const MAX_OPERATIONS: usize = 10_000;
+pub(crate) const MAX_OPERATIONS: usize = 10_000;
 /// Bytes that all `copy` operations of one patch may add.
-pub const MAX_COPY_BYTES: usize = 3 * 1024 * 1024;
+pub(crate) const MAX_COPY_BYTES: usize = 3 * 1024 * 1024;
 
 /// The current value with every operation applied in order; the first that fails fails the patch.
 pub fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {

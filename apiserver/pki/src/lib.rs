@@ -57,7 +57,7 @@ const SERVER_NAMES: [&str; 6] = [
 /// How the names of Services end. Who joins chooses the node's name.
 const SERVICE_DOMAINS: [&str; 3] = [".svc", ".svc.cluster", ".svc.cluster.local"];
 /// A name that all peer certificates carry, so that members can verify each other whatever address they dial.
-pub const PEER_NAME: &str = "quorate-member";
+pub(crate) const PEER_NAME: &str = "quorate-member";
 
 /// The authorities' files, and their names.
 const AUTHORITIES: [(&str, &str); 3] =

@@ -158,12 +158,12 @@ impl fmt::Debug for Strategy {
 }
 
 /// The columns of a kind that names none.
-pub const DEFAULT_COLUMNS: &[Column] = &[
+pub(crate) const DEFAULT_COLUMNS: &[Column] = &[
     Column { name: "Name", kind: "string", format: "name", description: NAME_DESCRIPTION, priority: 0 },
     Column { name: "Age", kind: "string", format: "", description: AGE_DESCRIPTION, priority: 0 },
 ];
-pub const NAME_DESCRIPTION: &str = "The object's name, unique among objects of its kind in its namespace.";
-pub const AGE_DESCRIPTION: &str = "When the object was created.";
+pub(crate) const NAME_DESCRIPTION: &str = "The object's name, unique among objects of its kind in its namespace.";
+pub(crate) const AGE_DESCRIPTION: &str = "When the object was created.";
 
 impl Strategy {
     /// A kind without rules of its own. Kinds write `Strategy { validate_create: …, ..Strategy::DEFAULT }`.

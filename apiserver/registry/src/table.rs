@@ -88,7 +88,7 @@ pub fn elapsed(since: Timestamp, now: Timestamp) -> String {
 }
 
 /// As upstream's `duration.HumanDuration`.
-pub fn human_duration(seconds: i64) -> String {
+pub(crate) fn human_duration(seconds: i64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let with_rest =
         |whole: String, rest: i64, unit: &str| if rest == 0 { whole } else { format!("{whole}{rest}{unit}") };

@@ -19,7 +19,7 @@ use crate::convert_on_read::Lifter;
 use crate::loopback::{Client, Place};
 
 impl Call {
-    pub fn admission_context(&self) -> Context<'_> {
+    pub(crate) fn admission_context(&self) -> Context<'_> {
         Context {
             admission: self.server.admission(),
             info: &self.info,

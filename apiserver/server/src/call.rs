@@ -171,7 +171,7 @@ impl Call {
     }
 
     /// Moves the body out, to be read as it comes.
-    pub fn take_body(&self) -> RequestBody {
+    pub(crate) fn take_body(&self) -> RequestBody {
         self.body.take()
     }
 

@@ -243,7 +243,7 @@ pub fn store_answer(store: &Store) -> Value {
 }
 
 /// The members and the leader as one member sees them.
-pub fn status_answer(status: &StoreStatus) -> Value {
+pub(crate) fn status_answer(status: &StoreStatus) -> Value {
     let members: Vec<Value> = status
         .members
         .iter()

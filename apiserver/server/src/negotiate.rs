@@ -52,7 +52,7 @@ impl Encoding {
     }
 
     /// The content type of a watch; 406 for YAML, which has no form as a stream.
-    pub fn stream_type(self) -> Result<&'static str, Status> {
+    pub(crate) fn stream_type(self) -> Result<&'static str, Status> {
         match self {
             Self::Json => Ok(JSON),
             Self::Yaml => Err(Status::not_acceptable(&STREAM_TYPES)),
@@ -62,7 +62,7 @@ impl Encoding {
     }
 
     /// The encoding of a body with this content type; no header means JSON.
-    pub fn of_body(headers: &HeaderMap) -> Result<Self, Status> {
+    pub(crate) fn of_body(headers: &HeaderMap) -> Result<Self, Status> {
         let Some(header) = headers.get(CONTENT_TYPE).filter(|value| !value.is_empty()) else { return Ok(Self::Json) };
         let named = media_type(header.to_str().unwrap_or_default());
         let found = Self::ALL.into_iter().find(|encoding| encoding.media_type().eq_ignore_ascii_case(named));
@@ -131,7 +131,8 @@ pub struct Output {
 }
 
 impl Output {
-    pub const PLAIN_JSON: Self = Self { form: Form::Object, encoding: Encoding::Json, drops_managed_fields: false };
+    pub(crate) const PLAIN_JSON: Self =
+        Self { form: Form::Object, encoding: Encoding::Json, drops_managed_fields: false };
 
     /// The best form that the caller accepts. `convertible` is false for answers that are no API objects with metadata.
     pub fn negotiate(headers: &HeaderMap, convertible: bool) -> Result<Self, Status> {

@@ -48,7 +48,7 @@ pub fn text(code: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
 }
 
 /// For a path that is no part of the API, where upstream's answer is no `Status`.
-pub fn unknown_path() -> Response<Body> {
+pub(crate) fn unknown_path() -> Response<Body> {
     text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 

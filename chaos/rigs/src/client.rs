@@ -25,7 +25,7 @@ pub struct TransportError(#[source] pub tower::BoxError);
 /// What a transport says when a request has certainly not reached the member.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the member cannot be reached")]
-pub struct NotSent;
+pub(crate) struct NotSent;
 
 /// A member as its clients reach it.
 #[derive(Clone, Debug)]

@@ -100,7 +100,7 @@ impl Recorder {
         self.last_stream(watch, |stream| stream.received.push(received));
     }
 
-    pub fn stream_end(&self, watch: WatchId, end: StreamEnd) {
+    pub(crate) fn stream_end(&self, watch: WatchId, end: StreamEnd) {
         self.last_stream(watch, |stream| stream.end = Some(end));
     }
 
@@ -111,7 +111,7 @@ impl Recorder {
     }
 
     /// Whether every watcher knows all of its range up to `revision`.
-    pub fn watchers_reached(&self, revision: Revision) -> bool {
+    pub(crate) fn watchers_reached(&self, revision: Revision) -> bool {
         let history = self.0.history.lock();
         let mut streams = history.watches.iter().map(|watch| watch.streams.last());
         streams.all(|stream| stream.is_some_and(|stream| stream.reached() >= revision))

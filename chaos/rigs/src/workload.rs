@@ -14,7 +14,7 @@ use crate::recorder::Recorder;
 
 /// Leases are granted for so many seconds.
 const TTL_SECONDS: [u64; 2] = [2, 4];
-pub const LONGEST_TTL: Duration = Duration::from_secs(TTL_SECONDS[1]);
+pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(TTL_SECONDS[1]);
 /// A client changes to another member once in so many operations.
 const MOVES: u64 = 8;
 /// Before a question that was not answered as hoped is asked again.
@@ -254,7 +254,7 @@ pub fn watcher(number: usize, workload: &Workload, recorder: &Recorder, random: 
 
 /// Write and read through each member until both have been answered, or `limit` is over; the checks judge how long it took.
 /// `client` and the numbers after it must be free.
-pub async fn prove_recovery(members: &[Member], client: usize, recorder: &Recorder, limit: Duration) {
+pub(crate) async fn prove_recovery(members: &[Member], client: usize, recorder: &Recorder, limit: Duration) {
     let clock = recorder.clock();
     let proofs = members.iter().enumerate().map(|(number, member)| async move {
         let client = Client { number: client + number, patience: limit, recorder: recorder.clone() };
@@ -278,7 +278,7 @@ pub async fn prove_recovery(members: &[Member], client: usize, recorder: &Record
 
 /// Once nothing is written any more: wait until all members hold the same and watchers have seen it, at most for `limit`;
 /// then note what each holds. `client` and the numbers after it must be free.
-pub async fn look_at_the_end(members: &[Member], client: usize, recorder: &Recorder, limit: Duration) {
+pub(crate) async fn look_at_the_end(members: &[Member], client: usize, recorder: &Recorder, limit: Duration) {
     let clock = recorder.clock();
     let deadline = clock.now() + limit;
     let mut endings = Vec::new();

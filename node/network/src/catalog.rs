@@ -133,7 +133,7 @@ impl Catalog {
     }
 
     /// The slices whose endpoints count for a service.
-    pub fn slices_of(&self, service: &ServiceKey) -> impl Iterator<Item = &Slice> {
+    pub(crate) fn slices_of(&self, service: &ServiceKey) -> impl Iterator<Item = &Slice> {
         self.entries_of(service).map(|entry| &entry.slice)
     }
 
@@ -144,7 +144,7 @@ impl Catalog {
     }
 
     /// Services that have this cluster IP or this endpoint.
-    pub fn services_at(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
+    pub(crate) fn services_at(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
         self.by_address.get(&address).into_iter().flatten().filter_map(|key| self.service(key))
     }
 

@@ -52,7 +52,7 @@ pub mod zone;
 
 pub const PORT: u16 = 53;
 /// A TCP connection that asks nothing is closed after this.
-pub const TCP_IDLE: Duration = Duration::from_secs(10);
+pub(crate) const TCP_IDLE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone)]
 pub struct Settings {

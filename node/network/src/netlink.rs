@@ -123,7 +123,7 @@ pub async fn set_up(handle: &rtnetlink::Handle, index: u32) -> Result<(), Netlin
 }
 
 /// True when it was there.
-pub async fn delete_link(handle: &rtnetlink::Handle, name: &str) -> Result<bool, NetlinkError> {
+pub(crate) async fn delete_link(handle: &rtnetlink::Handle, name: &str) -> Result<bool, NetlinkError> {
     let index = match index_of(handle, name).await {
         Ok(index) => index,
         Err(NetlinkError::NoInterface(_)) => return Ok(false),
@@ -154,7 +154,11 @@ pub async fn delete_links_with_prefix(handle: &rtnetlink::Handle, prefix: &str) 
 }
 
 /// Add an address for this machine only: the kernel never picks it as a source for other machines.
-pub async fn add_host_address(handle: &rtnetlink::Handle, index: u32, address: Ipv4Addr) -> Result<(), NetlinkError> {
+pub(crate) async fn add_host_address(
+    handle: &rtnetlink::Handle,
+    index: u32,
+    address: Ipv4Addr,
+) -> Result<(), NetlinkError> {
     let mut request = handle.address().add(index, IpAddr::V4(address), 32);
     request.message_mut().header.scope = AddressScope::Host;
     match request.execute().await {
@@ -164,7 +168,7 @@ pub async fn add_host_address(handle: &rtnetlink::Handle, index: u32, address: I
 }
 
 /// Nothing happens when it is not there.
-pub async fn remove_host_address(
+pub(crate) async fn remove_host_address(
     handle: &rtnetlink::Handle,
     index: u32,
     address: Ipv4Addr,

@@ -80,7 +80,7 @@ pub fn is_forbidden_watch(error: &watcher::Error) -> bool {
     matches!(error, InitialListFailed(kube::Error::Api(status)) | WatchStartFailed(kube::Error::Api(status)) if status.is_forbidden())
 }
 
-pub fn explains_watch(error: &watcher::Error) -> bool {
+pub(crate) fn explains_watch(error: &watcher::Error) -> bool {
     use watcher::Error::{InitialListFailed, WatchFailed, WatchStartFailed};
     matches!(error, InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error) if explains(error))
 }

@@ -23,7 +23,7 @@ use super::splice::dial;
 /// Between two probes of a member. A death by silence is seen after two deadlines and one pause.
 pub const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// A member that accepts no connection within it has failed a probe.
-pub const PROBE_DEADLINE: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 /// A member whose kernel answers may be busy: its own answer has longer.
 pub const READY_DEADLINE: Duration = Duration::from_secs(3);
 /// Part of the pause that varies, so that nodes do not probe in step.

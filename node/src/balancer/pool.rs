@@ -13,10 +13,10 @@ use super::MemberState;
 pub const MAX_MEMBERS: usize = 32;
 /// Probes that must fail in a row before a member counts as dead: one lost packet is not a death. A refused connection
 /// needs no second look.
-pub const FAILURES_TO_DIE: u32 = 2;
+pub(crate) const FAILURES_TO_DIE: u32 = 2;
 /// A member that says that it is not ready gets no new connections, but what is under way may finish: it may be
 /// draining. After so many such answers it is as good as dead.
-pub const UNREADY_TO_CUT: u32 = 12;
+pub(crate) const UNREADY_TO_CUT: u32 = 12;
 
 /// The members and what is known of them.
 #[derive(Debug, Default)]
@@ -173,13 +173,6 @@ impl Pool {
         true
     }
 
-    /// Cut every connection: clients come back with new ones.
-    pub fn cut_all(&mut self) {
-        for member in self.members.values_mut() {
-            member.cut();
-        }
-    }
-
     pub fn connected(&mut self, name: &str) {
         self.made += 1;
         if let Some(member) = self.members.get_mut(name) {
@@ -187,7 +180,7 @@ impl Pool {
         }
     }
 
-    pub fn disconnected(&mut self, name: &str) {
+    pub(crate) fn disconnected(&mut self, name: &str) {
         if let Some(member) = self.members.get_mut(name) {
             member.connections = member.connections.saturating_sub(1);
         }
@@ -284,14 +277,5 @@ mod tests {
         pool.note("a", Finding::Unready);
         pool.note("a", Finding::Refused);
         assert!(life.is_cancelled(), "it was draining, and is gone now");
-    }
-
-    #[test]
-    fn all_connections_can_be_cut_at_once() {
-        let mut pool = pool(&["a"]);
-        let life = pool.candidates().remove(0).life;
-        pool.cut_all();
-        assert!(life.is_cancelled());
-        assert!(!pool.candidates().remove(0).life.is_cancelled());
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::Handle;
 
 /// Between two looks at the list; members come and go rarely, and a dead one is noticed by the probes.
-pub const REFRESH_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const REFRESH_PAUSE: Duration = Duration::from_secs(10);
 /// A look that takes longer is given up.
 const REFRESH_DEADLINE: Duration = Duration::from_secs(5);
 const PAUSE_JITTER: f64 = 0.2;

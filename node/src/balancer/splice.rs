@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use super::pool::{Candidate, Finding, Pool};
 
 /// How long one member has to accept a connection before the next one is tried.
-pub const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
+pub(crate) const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Counts a connection for as long as it lives, also when its task is dropped.
 struct Connection<'pool> {

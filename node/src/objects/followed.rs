@@ -21,7 +21,7 @@ use quorate_node_network::outage;
 use tokio::sync::Notify;
 
 /// Objects that are watched at the same time; changes of further ones are seen when their pods look by themselves.
-pub const FOLLOWED_MAX: usize = 1024;
+pub(crate) const FOLLOWED_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {

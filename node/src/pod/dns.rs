@@ -15,7 +15,7 @@ const NDOTS: &str = "ndots:5";
 
 /// The cluster's part in the answer.
 #[derive(Clone, Debug)]
-pub struct ClusterDns {
+pub(crate) struct ClusterDns {
     pub server: IpAddr,
     pub domain: String,
 }

@@ -18,11 +18,11 @@ use crate::pod_spec::state::Cause;
 pub const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
 pub const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// A container that ran this long since its last restart starts over with the shortest delay.
-pub const BACKOFF_RESET: Duration = Duration::from_secs(600);
+pub(crate) const BACKOFF_RESET: Duration = Duration::from_secs(600);
 /// Between attempts at what failed for another reason than the image.
-pub const START_RETRY: Duration = Duration::from_secs(5);
+pub(crate) const START_RETRY: Duration = Duration::from_secs(5);
 /// How long the first cause of an image failure is shown, before the status says that the agent backs off.
-pub const FIRST_CAUSE: Duration = Duration::from_secs(2);
+pub(crate) const FIRST_CAUSE: Duration = Duration::from_secs(2);
 
 /// What a pod is given to end that uses more than it may.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
@@ -181,7 +181,7 @@ impl Memory {
         self.ending_since.and_then(|since| Duration::try_from(now.duration_since(since)).ok()).unwrap_or_default()
     }
 
-    pub fn starts_under_way(&self) -> bool {
+    pub(crate) fn starts_under_way(&self) -> bool {
         self.busy.keys().any(|work| matches!(work, Work::Sandbox | Work::Container(_) | Work::Volumes))
     }
 
@@ -228,7 +228,7 @@ impl Memory {
         self.busy.insert(action.work(), grace);
     }
 
-    pub fn start_failed(&mut self, name: &str, cause: Cause, message: String, now: Timestamp) {
+    pub(crate) fn start_failed(&mut self, name: &str, cause: Cause, message: String, now: Timestamp) {
         if cause == Cause::ErrImagePull {
             let next = Backoff::next(self.pull_backoffs.get(name), now);
             self.pull_backoffs.insert(name.to_owned(), next);
@@ -265,7 +265,7 @@ impl Memory {
 
 impl StartFailure {
     /// Whether this is why the container of that number was made, but never ran.
-    pub fn never_ran(&self, attempt: u32) -> bool {
+    pub(crate) fn never_ran(&self, attempt: u32) -> bool {
         self.cause == Cause::RunContainerError && self.attempt >= attempt
     }
 

@@ -163,7 +163,7 @@ fn may_begin(memory: &Memory, action: &Action, now: Timestamp) -> bool {
 /// A kill is begun again only if that shortens it by more than clock noise.
 const RESHORTEN_STEP: Duration = Duration::from_secs(1);
 
-pub fn course(input: &Input<'_>, views: &Views<'_>) -> Course {
+pub(crate) fn course(input: &Input<'_>, views: &Views<'_>) -> Course {
     if input.gone || input.pod.metadata.deletion_timestamp.is_some() {
         return Course::Delete;
     }

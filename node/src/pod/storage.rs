@@ -33,7 +33,7 @@ pub struct Limits {
 }
 
 /// Volumes that are a directory on the node's disk for as long as the pod lives.
-pub fn own_volumes(pod: &Pod) -> impl Iterator<Item = &str> {
+pub(crate) fn own_volumes(pod: &Pod) -> impl Iterator<Item = &str> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes
         .filter(|volume| {
@@ -64,7 +64,7 @@ impl Limits {
     }
 
     /// Whether more has to be known than the sizes of volumes.
-    pub fn need_containers(&self) -> bool {
+    pub(crate) fn need_containers(&self) -> bool {
         self.pod.is_some()
     }
 

@@ -31,7 +31,7 @@ pub enum FieldError {
 
 /// Whether the amounts that the pod's containers ask for and may use can be read. A limit that cannot is not none:
 /// whoever has set it relies on it.
-pub fn check_quantities(pod: &Pod) -> Result<(), FieldError> {
+pub(crate) fn check_quantities(pod: &Pod) -> Result<(), FieldError> {
     for (_, container) in super::containers(pod) {
         let Some(resources) = &container.resources else { continue };
         for (list, amounts) in [("limits", &resources.limits), ("requests", &resources.requests)] {

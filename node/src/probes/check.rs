@@ -55,11 +55,6 @@ enum Action {
     Impossible(String),
 }
 
-/// Whether an answer is to come from the pod itself.
-pub fn asks_the_pod(host: Option<&String>) -> bool {
-    host.is_none_or(String::is_empty)
-}
-
 impl Check {
     pub fn new(
         runtime: &Runtime,
@@ -213,7 +208,7 @@ fn target(
 }
 
 /// What a probe or hook of a container asks for.
-pub fn http_request(
+pub(crate) fn http_request(
     spec: &ContainerSpec,
     get: &HTTPGetAction,
     address: Option<IpAddr>,

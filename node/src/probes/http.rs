@@ -37,7 +37,7 @@ pub struct Answer {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum GetError {
+pub(crate) enum GetError {
     #[error("dial tcp: {0}")]
     Connect(#[from] std::io::Error),
     #[error("{0}")]

@@ -134,7 +134,7 @@ impl CriRuntime {
     }
 
     /// Where the runtime looks for CNI plugins and their configuration, if it tells.
-    pub async fn cni_places(&self) -> Result<Option<CniPlaces>, RuntimeError> {
+    pub(crate) async fn cni_places(&self) -> Result<Option<CniPlaces>, RuntimeError> {
         let request = proto::StatusRequest { verbose: true };
         let answer = self.call(CALL_LIMIT, self.runtime.clone().status(request)).await?;
         Ok(answer.info.get("config").and_then(|text| CniPlaces::of(text)))
@@ -383,7 +383,7 @@ impl CriRuntime {
     }
 
     /// What each running container of a pod has written into its own file system, by name.
-    pub async fn written_bytes(&self, uid: &str) -> Result<BTreeMap<String, u64>, RuntimeError> {
+    pub(crate) async fn written_bytes(&self, uid: &str) -> Result<BTreeMap<String, u64>, RuntimeError> {
         let labels = [(LABEL_POD_UID.to_owned(), uid.to_owned())].into();
         let filter = proto::ContainerStatsFilter { label_selector: labels, ..Default::default() };
         let request = proto::ListContainerStatsRequest { filter: Some(filter) };
@@ -408,14 +408,14 @@ impl CriRuntime {
     }
 
     /// Where images are kept, if the runtime tells.
-    pub async fn images_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
+    pub(crate) async fn images_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
         let request = proto::ImageFsInfoRequest {};
         let answer = self.call(CALL_LIMIT, self.images.clone().image_fs_info(request)).await?;
         let place = answer.image_filesystems.into_iter().find_map(|used| used.fs_id).map(|place| place.mountpoint);
         Ok(place.filter(|place| !place.is_empty()).map(PathBuf::from))
     }
 
-    pub async fn reopen_log(&self, id: &str) -> Result<(), RuntimeError> {
+    pub(crate) async fn reopen_log(&self, id: &str) -> Result<(), RuntimeError> {
         let request = proto::ReopenContainerLogRequest { container_id: id.to_owned() };
         self.call(CALL_LIMIT, self.runtime.clone().reopen_container_log(request)).await.map(|_| ())
     }
@@ -437,7 +437,12 @@ impl CriRuntime {
         Ok(self.call(PULL_LIMIT, Box::pin(self.images.clone().pull_image(request))).await?.image_ref)
     }
 
-    pub async fn exec_url(&self, id: &str, command: Vec<String>, streams: Streams) -> Result<String, RuntimeError> {
+    pub(crate) async fn exec_url(
+        &self,
+        id: &str,
+        command: Vec<String>,
+        streams: Streams,
+    ) -> Result<String, RuntimeError> {
         let request = proto::ExecRequest {
             container_id: id.to_owned(),
             cmd: command,
@@ -449,7 +454,7 @@ impl CriRuntime {
         Ok(self.call(CALL_LIMIT, self.runtime.clone().exec(request)).await?.url)
     }
 
-    pub async fn attach_url(&self, id: &str, streams: Streams) -> Result<String, RuntimeError> {
+    pub(crate) async fn attach_url(&self, id: &str, streams: Streams) -> Result<String, RuntimeError> {
         let request = proto::AttachRequest {
             container_id: id.to_owned(),
             tty: streams.tty,
@@ -460,7 +465,7 @@ impl CriRuntime {
         Ok(self.call(CALL_LIMIT, self.runtime.clone().attach(request)).await?.url)
     }
 
-    pub async fn port_forward_url(&self, sandbox_id: &str, ports: Vec<i32>) -> Result<String, RuntimeError> {
+    pub(crate) async fn port_forward_url(&self, sandbox_id: &str, ports: Vec<i32>) -> Result<String, RuntimeError> {
         let request = proto::PortForwardRequest { pod_sandbox_id: sandbox_id.to_owned(), port: ports };
         Ok(self.call(CALL_LIMIT, self.runtime.clone().port_forward(request)).await?.url)
     }

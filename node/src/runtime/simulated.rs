@@ -28,7 +28,7 @@ use life::Life;
 use usage::Meter;
 
 /// An image of this name cannot be pulled.
-pub const MISSING_IMAGE: &str = "missing";
+pub(crate) const MISSING_IMAGE: &str = "missing";
 /// The exit code of a process ended by SIGTERM.
 const EXIT_TERMINATED: i32 = 143;
 /// The user of an image cannot be known, so it is assumed to be one that `runAsNonRoot` accepts.
@@ -282,7 +282,7 @@ impl SimulatedRuntime {
         }
     }
 
-    pub async fn reopen_log(&self, _id: &str) -> Result<(), RuntimeError> {
+    pub(crate) async fn reopen_log(&self, _id: &str) -> Result<(), RuntimeError> {
         Ok(())
     }
 

@@ -25,7 +25,7 @@ impl Federation {
         drop_packets(&[(&one, &other), (&other, &one)])
     }
 
-    pub fn cut_one_way(&self, from: &str, to: &str) -> Result<()> {
+    pub(crate) fn cut_one_way(&self, from: &str, to: &str) -> Result<()> {
         drop_packets(&[(&self.select(from)?, &self.select(to)?)])
     }
 

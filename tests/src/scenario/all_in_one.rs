@@ -194,7 +194,7 @@ fn ready_since(object: &Value) -> String {
 }
 
 /// The containerd it starts is its own: a kill takes nothing from the pods, an orderly end takes all.
-pub fn with_own_containerd(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn with_own_containerd(cluster: &mut Cluster) -> Result<()> {
     let mut solo = Solo::place(cluster, "solo", 0)?;
     end_early(&mut solo)?;
     solo.start()?;
@@ -286,7 +286,7 @@ fn kill_containerd(solo: &Solo) -> Result<()> {
 }
 
 /// Somebody else's containerd goes on with the pods when `up` ends, and the next `up` finds them.
-pub fn with_a_running_containerd(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn with_a_running_containerd(cluster: &mut Cluster) -> Result<()> {
     let mut solo = Solo::place(cluster, "guest", 1)?;
     let mut host = start_containerd(&solo)?;
     let socket = path_text(&solo.dir.join("host/c.sock"))?.to_owned();

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use super::failover::{client, judge, restart_stopped, runtime, under_load};
 use crate::cluster::Cluster;
 
-pub fn stop_leader(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn stop_leader(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;
     let name = cluster.members[leader].name.clone();
     let kubeconfig = cluster.kubectl_of(&cluster.members[leader])?.kubeconfig;

@@ -94,7 +94,7 @@ fn await_writes(recorder: &Recorder, count: usize) -> Result<()> {
     })
 }
 
-pub fn restart_stopped(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn restart_stopped(cluster: &mut Cluster) -> Result<()> {
     let killed = (0..cluster.members.len()).find(|index| !cluster.members[*index].process.is_running());
     let killed = killed.context("every member runs")?;
     cluster.restart_member(killed)?;

@@ -42,7 +42,7 @@ fn remove(cluster: &Cluster, mut member: Member) -> Result<()> {
     std::fs::remove_dir_all(cluster.lab.dir.join(&member.name)).context("its directory")
 }
 
-pub fn come_and_go(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn come_and_go(cluster: &mut Cluster) -> Result<()> {
     let joined = add(cluster, &[])?;
     await_true("the new member to vote", DEADLINE, || is(cluster, "d", "follower"))?;
     let direct = cluster.kubectl_of(&joined)?;

@@ -11,7 +11,7 @@ use crate::kubectl::text;
 
 const DRAIN_DEADLINE: Duration = Duration::from_secs(90);
 
-pub fn scale_replace_drain(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn scale_replace_drain(cluster: &mut Cluster) -> Result<()> {
     let kubectl = cluster.kubectl.clone();
     kubectl.run(&["scale", "deployment", "nginx-deployment", "--replicas", "5"])?;
     let pods = await_running(&kubectl, "app=nginx", 5)?;

@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::kubectl::text;
 use crate::process::run_words;
 
-pub fn fetch_by_name(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn fetch_by_name(cluster: &mut Cluster) -> Result<()> {
     cluster.kubectl.run(&["expose", "deployment", "nginx-deployment", "--name", "web", "--port", "80"])?;
     let service = cluster.kubectl.get(&["service", "web"])?;
     ensure!(text(&service, "/spec/clusterIP").starts_with("10.96."), "no cluster IP: {service}");

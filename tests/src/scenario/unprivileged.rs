@@ -58,7 +58,7 @@ impl Home {
     }
 }
 
-pub fn demo_and_data(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn demo_and_data(cluster: &mut Cluster) -> Result<()> {
     let home = Home::new(cluster)?;
     demo(&home)?;
     data_directory(cluster, &home)

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Runtime};
 use crate::kubectl::{Kubectl, text};
 use crate::tools;
 
-pub const PODS_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const PODS_DEADLINE: Duration = Duration::from_secs(60);
 
 pub fn deploy(cluster: &mut Cluster) -> Result<()> {
     let manifest = tools::repository().join("examples/deployment-extensions-v1beta1.yaml");
@@ -36,7 +36,7 @@ pub fn deploy(cluster: &mut Cluster) -> Result<()> {
     })
 }
 
-pub fn look_inside(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn look_inside(cluster: &mut Cluster) -> Result<()> {
     let pods = await_running(&cluster.kubectl, "app=nginx", 3)?;
     for pod in &pods {
         let name = text(pod, "/metadata/name");
@@ -84,7 +84,7 @@ pub fn state(pod: &Value) -> String {
 }
 
 /// Runs `words` in a pod of the probe image on `node` and returns what it printed, once it has succeeded.
-pub fn probe_on(cluster: &Cluster, name: &str, node: &str, words: &[&str]) -> Result<String> {
+pub(crate) fn probe_on(cluster: &Cluster, name: &str, node: &str, words: &[&str]) -> Result<String> {
     ensure!(cluster.runtime == Runtime::Containerd, "probes need real containers");
     probe(&cluster.kubectl, &cluster.lab.dir, name, node, words)
 }

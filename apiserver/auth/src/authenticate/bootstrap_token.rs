@@ -28,19 +28,19 @@ pub fn parse(token: &str) -> Option<(&str, &str)> {
 }
 
 #[derive(Debug)]
-pub struct BootstrapTokens {
+pub(crate) struct BootstrapTokens {
     storage: Storage,
     env: Env,
     home: Home,
 }
 
 impl BootstrapTokens {
-    pub fn new(storage: Storage, env: Env) -> Self {
+    pub(crate) fn new(storage: Storage, env: Env) -> Self {
         Self { storage, env, home: Home::new("", "secrets") }
     }
 
     /// Why a token is nobody's is not told: it would say which ids exist.
-    pub async fn identify(&self, id: &str, secret: &str) -> Result<Option<Identity>, Status> {
+    pub(crate) async fn identify(&self, id: &str, secret: &str) -> Result<Option<Identity>, Status> {
         let name = format!("{SECRET_PREFIX}{id}");
         let found = self.storage.get(&self.home, NAMESPACE, &name, Consistency::Linearizable).await?;
         let Some(stored) = found else { return Ok(None) };

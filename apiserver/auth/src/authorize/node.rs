@@ -25,7 +25,7 @@ use ties::{Holder, TYING, Ties};
 
 /// Which node each pod is bound to, and what the pods of each node refer to.
 #[derive(Default)]
-pub struct NodeGraph {
+pub(crate) struct NodeGraph {
     pods: RwLock<Graph>,
     ties: [Arc<Ties>; TYING.len()],
 }
@@ -122,7 +122,7 @@ impl Graph {
 }
 
 impl NodeGraph {
-    pub fn follow(self: &Arc<Self>, source: Source<'_>) -> Arc<[Reflector]> {
+    pub(crate) fn follow(self: &Arc<Self>, source: Source<'_>) -> Arc<[Reflector]> {
         let range = |group, plural| {
             let (start, end) = Home::new(group, plural).range("");
             WatchRange { start, end }

@@ -21,7 +21,7 @@ use quorate_lab::disk::Disk;
 
 pub(super) const PEER_PORT: u16 = 2380;
 /// From a start to the first answer that needs a leader, on a busy machine.
-pub const SERVE_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const SERVE_DEADLINE: Duration = Duration::from_secs(60);
 /// Warnings, and malformed requests: a stalled log only matters to a member that logs.
 const QUORATE_LOG_LEVEL: &str = "warn,quorate_raft_store_server::listener=debug";
 
@@ -117,7 +117,7 @@ impl Cluster {
     }
 
     /// Wait until a member that was launched answers a read that needs the leader.
-    pub fn await_serving(&mut self, index: usize) -> Result<()> {
+    pub(crate) fn await_serving(&mut self, index: usize) -> Result<()> {
         let member = &mut self.members[index];
         let contact = &self.contacts.0[index];
         let served = await_until(&format!("{} to serve", member.name), SERVE_DEADLINE, || {
@@ -137,7 +137,7 @@ impl Cluster {
         }
     }
 
-    pub fn relaunch(&mut self, index: usize) -> Result<()> {
+    pub(crate) fn relaunch(&mut self, index: usize) -> Result<()> {
         self.launch(index)?;
         self.await_serving(index)
     }

@@ -53,7 +53,8 @@ pub struct System {
 
 /// Quorate; then, if it is asked for, etcd at its defaults and with the shortest timers that its documentation allows. It is
 /// built where no binary is named.
-pub fn systems(etcd: Option<Option<PathBuf>>) -> Result<Vec<System>> {
+#[expect(clippy::option_option, reason = "how clap gives a flag whose value is optional")]
+pub(crate) fn systems(etcd: Option<Option<PathBuf>>) -> Result<Vec<System>> {
     let mut systems = vec![System { name: "quorate", program: Program::Quorate }];
     if let Some(binary) = etcd {
         let binary = binary.map_or_else(|| Ok(programs::upstream(&["etcd"])?.join("etcd")), anyhow::Ok)?;
@@ -66,7 +67,7 @@ pub fn systems(etcd: Option<Option<PathBuf>>) -> Result<Vec<System>> {
 
 /// The same systems, with etcd's short timers as short as its documentation allows at this round trip in milliseconds: a
 /// heartbeat of one round trip and an election timeout of ten.
-pub fn tuned_for(systems: &[System], round_trip: u32) -> Vec<System> {
+pub(crate) fn tuned_for(systems: &[System], round_trip: u32) -> Vec<System> {
     let tune = |system: &System| match &system.program {
         Program::Etcd { binary, timers: Some((heartbeat, _)) } if round_trip > *heartbeat => {
             let timers = Some((round_trip, round_trip.saturating_mul(10)));

@@ -23,7 +23,7 @@ use crate::recorder::Recorder;
 use quorate_lab::disk::Disk;
 
 /// Which of the faults a lane knows, beside what the machine must have for them.
-pub const PROCESS_FAULTS: [FaultKind; 11] = [
+pub(crate) const PROCESS_FAULTS: [FaultKind; 11] = [
     FaultKind::Kill,
     FaultKind::KillAll,
     FaultKind::Restart,
@@ -36,7 +36,7 @@ pub const PROCESS_FAULTS: [FaultKind; 11] = [
     FaultKind::ClockOffset,
     FaultKind::MemberChange,
 ];
-pub const NETWORK_FAULTS: [FaultKind; 8] = [
+pub(crate) const NETWORK_FAULTS: [FaultKind; 8] = [
     FaultKind::Isolate,
     FaultKind::Partition,
     FaultKind::OneWayCut,
@@ -152,7 +152,7 @@ fn shuffled<T: Copy>(kinds: &[T], random: &Random) -> Vec<T> {
 }
 
 /// Strike with those of `kinds` that each lane knows, until it is `until`; everything is whole again afterwards.
-pub fn strike(
+pub(crate) fn strike(
     kinds: &[FaultKind],
     until: Time,
     (cluster, disks): (&mut Cluster, &[Disk]),

@@ -71,7 +71,7 @@ pub struct Plan {
 }
 
 /// Faults by their names; all of them where none is named.
-pub fn faults_named(names: &[String]) -> Result<Vec<FaultKind>> {
+pub(crate) fn faults_named(names: &[String]) -> Result<Vec<FaultKind>> {
     let all: Vec<FaultKind> = PROCESS_FAULTS.into_iter().chain(NETWORK_FAULTS).collect();
     if names.is_empty() {
         return Ok(all);

@@ -89,7 +89,7 @@ pub struct ServicePort {
 
 /// An EndpointSlice or an Endpoints object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Slice {
+pub(crate) struct Slice {
     pub key: ServiceKey,
     pub service: ServiceKey,
     /// One for an EndpointSlice, one a subset for an Endpoints object.

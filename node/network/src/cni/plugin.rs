@@ -17,7 +17,7 @@ use crate::netlink;
 /// The name under which the binary only sets `lo` up.
 pub const LOOPBACK: &str = "loopback";
 /// How long the plugin waits for the agent. The agent's own deadline is shorter, so that its message is the one seen.
-pub const AGENT_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const AGENT_DEADLINE: Duration = Duration::from_secs(60);
 
 /// What the process prints and exits with.
 #[derive(Debug, Clone, PartialEq, Eq)]

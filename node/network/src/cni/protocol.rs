@@ -20,13 +20,13 @@ pub(crate) const POD_GATEWAY_IPV6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 
 
 /// Error codes of the specification.
 pub mod code {
-    pub const INCOMPATIBLE_VERSION: u32 = 1;
-    pub const INVALID_ENVIRONMENT: u32 = 4;
-    pub const IO: u32 = 5;
-    pub const DECODE: u32 = 6;
-    pub const INVALID_CONFIGURATION: u32 = 7;
-    pub const TRY_AGAIN: u32 = 11;
-    pub const NOT_AVAILABLE: u32 = 50;
+    pub(crate) const INCOMPATIBLE_VERSION: u32 = 1;
+    pub(crate) const INVALID_ENVIRONMENT: u32 = 4;
+    pub(crate) const IO: u32 = 5;
+    pub(crate) const DECODE: u32 = 6;
+    pub(crate) const INVALID_CONFIGURATION: u32 = 7;
+    pub(crate) const TRY_AGAIN: u32 = 11;
+    pub(crate) const NOT_AVAILABLE: u32 = 50;
     /// From here on a plugin's own codes.
     pub const FAILED: u32 = 100;
 }
@@ -198,7 +198,7 @@ impl PortMapping {
 }
 
 /// The result of an ADD in the words of the specification.
-pub fn add_result(version: &str, interface: &str, namespace_path: &str, added: &Added) -> Value {
+pub(crate) fn add_result(version: &str, interface: &str, namespace_path: &str, added: &Added) -> Value {
     let ipv4 = (!added.ipv6_only).then(|| ("4", format!("{}/32", added.address), "0.0.0.0/0", POD_GATEWAY.to_string()));
     let ipv6 = added.ipv6.map(|address| ("6", format!("{address}/128"), "::/0", POD_GATEWAY_IPV6.to_string()));
 
@@ -225,7 +225,7 @@ pub fn add_result(version: &str, interface: &str, namespace_path: &str, added: &
     })
 }
 
-pub fn error_result(version: &str, error: &CniError) -> Value {
+pub(crate) fn error_result(version: &str, error: &CniError) -> Value {
     let mut body = json!({"cniVersion": version, "code": error.code, "msg": error.message});
     if !error.details.is_empty() {
         body["details"] = json!(error.details);

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 /// Questions under way to other resolvers; further ones are refused with SERVFAIL.
-pub const MAX_RELAYED: usize = 1024;
+pub(crate) const MAX_RELAYED: usize = 1024;
 /// How long one resolver has to answer.
 pub const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 /// Times that the list of resolvers is gone through.
@@ -33,11 +33,9 @@ const HEAD_START: Duration = Duration::from_millis(100);
 const FULL_WAIT_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
-pub enum UpstreamError {
+pub(crate) enum UpstreamError {
     #[error("no other resolver is known")]
     None,
-    #[error("{MAX_RELAYED} questions are under way already")]
-    Busy,
     #[error("resolver {resolver} cannot be asked")]
     Ask { resolver: SocketAddr, source: std::io::Error },
     #[error("resolver {resolver} did not answer")]

@@ -88,7 +88,7 @@ impl Zone {
     }
 
     /// The SOA record of the zone that `name` belongs to: the cluster domain, or `clusterset.local`.
-    pub fn soa_for(&self, name: &Name) -> Record {
+    pub(crate) fn soa_for(&self, name: &Name) -> Record {
         let mut soa = self.soa();
         if !self.domain.zone_of(name)
             && let Some(domain) = clusterset::domain_of(name)

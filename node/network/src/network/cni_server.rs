@@ -15,9 +15,9 @@ use super::pods::PodNetwork;
 use crate::cni::protocol::{CniError, Command, MAX_REQUEST_BYTES, Request, Response, code};
 
 /// Calls worked on at the same time; further ones wait in the socket's backlog.
-pub const MAX_CONCURRENT_CALLS: usize = 32;
+pub(crate) const MAX_CONCURRENT_CALLS: usize = 32;
 /// Longest time for one call, reading it included. Shorter than the plugin's patience.
-pub const CALL_DEADLINE: Duration = Duration::from_secs(45);
+pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(45);
 
 /// After a call that could not be accepted: the reason (no file descriptor left) does not go away at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -42,11 +42,11 @@ use crate::proxy::ruleset::{Neighbours, Ruleset};
 use crate::proxy::timing::Timing;
 
 /// How long changes are collected before they are written.
-pub const COALESCE: Duration = Duration::from_millis(20);
+pub(crate) const COALESCE: Duration = Duration::from_millis(20);
 /// How often the kernel is checked for rules and routes that another program has removed.
 pub const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Requests that wait for the owner task.
-pub const COMMAND_CAPACITY: usize = 256;
+pub(crate) const COMMAND_CAPACITY: usize = 256;
 /// Events taken at once before the task looks at its timer again.
 const MAX_EVENTS_AT_ONCE: usize = 512;
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
@@ -59,7 +59,7 @@ pub struct Stopped;
 
 /// Handle of the owner task.
 #[derive(Debug, Clone)]
-pub struct Dataplane {
+pub(crate) struct Dataplane {
     commands: mpsc::Sender<Command>,
     progress: watch::Receiver<Progress>,
 }
@@ -78,17 +78,17 @@ impl Dataplane {
     }
 
     /// Returns at once.
-    pub async fn remove_host_ports(&self, sandbox: &str) -> Result<(), Stopped> {
+    pub(crate) async fn remove_host_ports(&self, sandbox: &str) -> Result<(), Stopped> {
         let command = Command::HostPorts { sandbox: sandbox.to_owned(), ports: Vec::new(), done: None };
         self.commands.send(command).await.map_err(|_closed| Stopped)
     }
 
     /// Returns when everything that the watches had delivered before the call is in force.
-    pub async fn barrier(&self) -> Result<(), Stopped> {
+    pub(crate) async fn barrier(&self) -> Result<(), Stopped> {
         self.wait_for(|done| Command::Barrier { done }).await
     }
 
-    pub fn progress(&self) -> watch::Receiver<Progress> {
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
 

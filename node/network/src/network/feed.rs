@@ -19,7 +19,7 @@ use crate::catalog::{Change, ServiceEntry, ServiceKey, SliceEntry, SliceSource, 
 use crate::plain_service::PlainService;
 
 /// Events that wait for the owner task; a watch that is ahead waits.
-pub const FEED_CAPACITY: usize = 1024;
+pub(crate) const FEED_CAPACITY: usize = 1024;
 
 /// What the owner task is fed with.
 #[derive(Debug)]

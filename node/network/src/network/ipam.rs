@@ -143,7 +143,7 @@ impl Ipam {
         std::mem::take(&mut self.damaged).into_iter().try_for_each(|address| remove(&self.path(address)))
     }
 
-    pub fn set_range(&mut self, range: Ipv4Net) {
+    pub(crate) fn set_range(&mut self, range: Ipv4Net) {
         if self.has_ipv4 {
             self.range = Some(range);
         }

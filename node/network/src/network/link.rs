@@ -15,9 +15,9 @@ use sha2::{Digest, Sha256};
 use crate::netlink::{self, Doing, NetlinkError};
 
 /// The next hop that pods know.
-pub const POD_GATEWAY: Ipv4Addr = crate::cni::protocol::POD_GATEWAY;
+pub(crate) const POD_GATEWAY: Ipv4Addr = crate::cni::protocol::POD_GATEWAY;
 /// Hardware address of the node's end. It may be the same everywhere, as no two ends share a link.
-pub const HOST_MAC: [u8; 6] = [0xee; 6];
+pub(crate) const HOST_MAC: [u8; 6] = [0xee; 6];
 /// Interface names hold 15 bytes: four letters and eleven hexadecimal digits.
 const NAME_MASK: u64 = (1 << 44) - 1;
 pub const HOST_PREFIX: &str = "qpod";
@@ -43,7 +43,7 @@ pub fn host_name(sandbox: &str, interface: &str) -> String {
 }
 
 /// Locally administered, and the same whenever the pod has this address.
-pub fn pod_mac(address: Ipv4Addr) -> [u8; 6] {
+pub(crate) fn pod_mac(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
     [0x0a, 0x58, a, b, c, d]
 }
@@ -78,7 +78,7 @@ async fn create(host: &rtnetlink::Handle, namespace: &OwnedFd, link: &PodLink) -
 }
 
 /// Let the node's own packets from loopback addresses out to a pod, and its answers in. Only once the rules are in force.
-pub fn pass_loopback(host_name: &str) -> std::io::Result<()> {
+pub(crate) fn pass_loopback(host_name: &str) -> std::io::Result<()> {
     std::fs::write(format!("/proc/sys/net/ipv4/conf/{host_name}/route_localnet"), "1")
 }
 

@@ -44,7 +44,7 @@ pub struct NodeAddress {
     pub ready: bool,
 }
 
-pub fn node_from(object: &Node) -> Option<NodeAddress> {
+pub(crate) fn node_from(object: &Node) -> Option<NodeAddress> {
     let spec = object.spec.as_ref();
     let ranges = spec.and_then(|spec| spec.pod_cidrs.as_ref()).into_iter().flatten();
     let single = spec.and_then(|spec| spec.pod_cidr.as_ref());

@@ -52,7 +52,7 @@ const PROTOCOL_DESTINATION_PORT: u16 = 3;
 pub(super) const ENOENT: i32 = -2;
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConntrackError {
+pub(crate) enum ConntrackError {
     #[error("connection tracking cannot be reached by netlink")]
     Socket(#[from] std::io::Error),
     #[error("connection tracking answered with error {0}")]

@@ -8,7 +8,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 /// A full load of 10,000 services takes about 3 s of CPU.
-pub const NFT_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const NFT_DEADLINE: Duration = Duration::from_secs(60);
 /// How much of nft's complaint is kept.
 const MAX_ERROR_BYTES: usize = 2048;
 

@@ -13,11 +13,11 @@ use super::shadow::Delta;
 pub const TABLE: &str = "ip quorate";
 pub(crate) const TABLE_IPV6: &str = "ip6 quorate";
 /// Bit of the connection mark: this connection leaves with the node's own address.
-pub const MASQUERADE_BIT: u32 = 0x4000;
+pub(crate) const MASQUERADE_BIT: u32 = 0x4000;
 /// Bit of the connection mark: the packet mark of this connection's first packet was used to choose its endpoint.
 const MARKED_BIT: u32 = 0x2000;
 /// Clients that session affinity remembers.
-pub const MAX_AFFINITY_ENTRIES: u32 = 65_535;
+pub(crate) const MAX_AFFINITY_ENTRIES: u32 = 65_535;
 /// Elements in one statement: nft parses long lists slowly and reports errors by statement.
 const ELEMENTS_PER_STATEMENT: usize = 512;
 /// Upper bound of the slot numbers that the maps are declared for.
@@ -53,7 +53,7 @@ pub(crate) struct Neighbours {
 
 /// How the existing table is treated by a full load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reload {
+pub(crate) enum Reload {
     /// Keep the table, and with it what session affinity remembers.
     Keep,
     /// Remove a table whose declarations differ, as that of another version may.

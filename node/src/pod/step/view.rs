@@ -77,14 +77,14 @@ impl<'a> Views<'a> {
     }
 
     /// Whether nothing of the pod will ever run again by its own restart policies.
-    pub fn all_done(&self) -> bool {
+    pub(crate) fn all_done(&self) -> bool {
         let init_failed = self.of_kind(ContainerKind::Init).any(View::failed_for_good);
         let mut mains = self.of_kind(ContainerKind::Main).peekable();
         init_failed || self.is_stranded() || (mains.peek().is_some() && mains.all(View::ended_for_good))
     }
 
     /// The sandbox is lost and the pod's policy forbids to run anything of it a second time.
-    pub fn is_stranded(&self) -> bool {
+    pub(crate) fn is_stranded(&self) -> bool {
         self.never && self.sandbox.is_none() && self.all.iter().any(|view| view.newest.is_some())
     }
 }
@@ -145,7 +145,7 @@ impl<'a> View<'a> {
     }
 
     /// Ended, and its restart policy leaves it so.
-    pub fn ended_for_good(&self) -> bool {
+    pub(crate) fn ended_for_good(&self) -> bool {
         if self.is_superseded {
             return false;
         }
@@ -176,7 +176,7 @@ impl<'a> View<'a> {
     }
 
     /// For init containers: whether the next one may start.
-    pub fn init_done(&self, input: &Input<'_>) -> bool {
+    pub(crate) fn init_done(&self, input: &Input<'_>) -> bool {
         match self.kind {
             ContainerKind::Init => self.is_current && self.succeeded(),
             ContainerKind::Sidecar => self.is_current && self.started(input),
@@ -185,7 +185,7 @@ impl<'a> View<'a> {
     }
 
     /// When the next attempt after an end is due: a time, now or past.
-    pub fn restart_at(&self, input: &Input<'_>) -> Option<Timestamp> {
+    pub(crate) fn restart_at(&self, input: &Input<'_>) -> Option<Timestamp> {
         let exited = self.exited()?;
         let backoff = input.memory.backoffs.get(self.name())?;
         let finished = exited.finished_at.unwrap_or(exited.created_at);
@@ -195,7 +195,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the container has ended, will be started again, but not yet.
-    pub fn in_backoff(&self, input: &Input<'_>) -> bool {
+    pub(crate) fn in_backoff(&self, input: &Input<'_>) -> bool {
         !self.ended_for_good() && self.restart_at(input).is_some_and(|at| at > input.now)
     }
 }

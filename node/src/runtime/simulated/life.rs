@@ -22,9 +22,9 @@ use crate::proto;
 use crate::runtime::{ANNOTATION_KIND, ANNOTATION_RESTART_POLICY};
 
 /// Containers with this annotation end by themselves after so many seconds.
-pub const ANNOTATION_RUN_SECONDS: &str = "simulated.quorate.io/run-seconds";
+pub(crate) const ANNOTATION_RUN_SECONDS: &str = "simulated.quorate.io/run-seconds";
 /// The exit code they then have.
-pub const ANNOTATION_EXIT_CODE: &str = "simulated.quorate.io/exit-code";
+pub(crate) const ANNOTATION_EXIT_CODE: &str = "simulated.quorate.io/exit-code";
 const ANNOTATION_EXIT_CODE_BY_INDEX: &str = "simulated.quorate.io/exit-code-by-index";
 const ANNOTATION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 const FOREVER: &str = "forever";

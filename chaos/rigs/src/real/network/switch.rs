@@ -75,7 +75,7 @@ impl Switch {
     }
 
     /// From now on frames between members take the way through here.
-    pub fn detour(&self, weather: Weather) -> Result<()> {
+    pub(crate) fn detour(&self, weather: Weather) -> Result<()> {
         *self.shared.lock() = (weather, Passed::default());
         self.plug(aside)
     }
