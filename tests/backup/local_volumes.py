@@ -1,6 +1,6 @@
 """The trash, clones and interrupted moves of built-in volumes: CASE=NAME local_volumes.py QUORATE IMAGES WEED (as root)
 
-COPIES and MEGABYTES size `local_figure`. `local_upgrade` needs the binary of release 0.2.0 in QUORATE_RELEASED.
+COPIES and MEGABYTES size `local_figure`.
 """
 
 import json
@@ -274,30 +274,6 @@ def moves(cluster: Cluster) -> None:
     await_data_on("n1")
 
 
-def upgrade(cluster: Cluster) -> None:
-    """A node of release 0.2.0 deletes at once and is given no clone. After its upgrade, its volumes have both."""
-    cluster.start(nodes=0)
-    current = cluster.program
-    cluster.program = os.environ["QUORATE_RELEASED"]
-    cluster.node(1)
-    cluster.program = current
-
-    delete(filled("gone"))
-    assert not list(VOLUMES.iterdir())
-    kept = filled("kept")
-    copy = Clone("copy", "kept")
-    start_pod("copy")
-    await_event("copy", "needs an upgrade")
-
-    cluster.nodes["n1"].stop(signal.SIGKILL)
-    cluster.nodes["n1"].program = current
-    cluster.node(1)
-    await_pod("copy")
-    assert (copy.directory() / "name").read_text() == "kept"
-    delete(kept)
-    assert trashed(cluster) == ["kept"]
-
-
 def sql(pod: str, statement: str) -> str:
     return run("kubectl", "exec", pod, "--", "psql", "-Atqc", statement).strip()
 
@@ -341,7 +317,7 @@ def figure(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    cases = {f"local_{case.__name__}": case for case in (trash, pressure, clone, pause, moves, upgrade, figure)}
+    cases = {f"local_{case.__name__}": case for case in (trash, pressure, clone, pause, moves, figure)}
     assert os.environ["CASE"] in cases, f"the cases are {list(cases)}"
 
     with lan() as (_, [program, weed]):

@@ -164,7 +164,7 @@ def is_running(process: str) -> bool:
 
 
 def check_refusal(quorate: str) -> None:
-    """Members of an earlier release and upstream API servers do not let nodes read the ConfigMap."""
+    """Upstream API servers do not let nodes read the ConfigMap."""
     patch = {"metadata": {"annotations": {"rbac.authorization.kubernetes.io/autoupdate": "false"}}, "subjects": []}
     kubectl("-n", "kube-system", "patch", "rolebinding", "quorate:dns-config-reader", "--type=merge", "-p", json.dumps(patch))
     node = Machine(3, quorate)

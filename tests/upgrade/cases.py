@@ -1,5 +1,6 @@
 """`cases.py RELEASE RELEASED_QUORATE QUORATE FEATURE_LEVEL`, in network and PID namespaces of its own."""
 
+import hashlib
 import itertools
 import json
 import os
@@ -7,8 +8,9 @@ import subprocess
 import sys
 import tempfile
 import threading
+from pathlib import Path
 
-from harness.commands import run, succeeds
+from harness.commands import attempt, run, succeeds
 from harness.namespaces import loopback_up
 from harness.waiting import Waiter
 
@@ -193,6 +195,73 @@ def rolling_upgrade():
         member.process.kill()
 
 
+def three_old_members():
+    members = [Member(number, 3).start(OLD) for number in range(3)]
+    for member in members:
+        member.await_ready()
+    fill()
+    return members
+
+
+def digests(directory):
+    return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in Path(directory).rglob("*") if path.is_file()}
+
+
+def refusal_beside_older_members():
+    members = three_old_members()
+    before = stored()
+    refused = attempt(NEW, "upgrade", f"--to={NEW}", f"--sha256={run('sha256sum', NEW).split()[0]}")
+    assert refused.returncode != 0 and "upgrade to 0.3.0 first" in refused.stderr, refused.stderr
+
+    first = members[0]
+    first.stop()
+    files = digests(first.directory)
+    refused = attempt(NEW, "server", *first.identity, *first.flags, timeout=DEADLINE)
+    assert refused.returncode != 0 and "stop all members" in refused.stderr, refused.stderr
+    assert digests(first.directory) == files
+
+    # Only the log names the others, as for the first member of a cluster that has grown.
+    alone = [flag.partition(",")[0] for flag in first.identity]
+    refused = attempt(NEW, "server", *alone, *first.flags, timeout=DEADLINE)
+    assert refused.returncode != 0 and "stop all members" in refused.stderr, refused.stderr
+
+    first.start(OLD).await_ready()
+    assert stored() == before
+    for member in members:
+        member.process.kill()
+
+
+def all_stopped_and_one_dead():
+    *majority, dead = three_old_members()
+    before = stored()
+    for member in (*majority, dead):
+        member.process.kill()
+        member.process.wait()
+
+    for member in majority:
+        member.start(NEW)
+    for member in majority:
+        member.await_ready()
+    assert feature_level() == 9
+    assert stored() == before
+
+    # It returns with its old binary, and is shut out. The others go on, and restart beside it.
+    seen = Path("log").stat().st_size
+    dead.start(OLD)
+    until("the complaint", lambda: b"takes no part until it is upgraded" in Path("log").read_bytes()[seen:])
+    majority[0].stop()
+    majority[0].start(NEW).await_ready()
+    run("kubectl", "create", "configmap", "later")
+    assert not succeeds("kubectl", dead.server, "--request-timeout=5s", "get", "configmap", "later")
+
+    dead.process.kill()
+    dead.process.wait()
+    dead.start(NEW).await_ready()
+    run("kubectl", dead.server, "get", "configmap", "later")
+    for member in (*majority, dead):
+        member.process.kill()
+
+
 def node_with_a_local_volume():
     """The node is simulated, so the volume has no files."""
     cluster = Cluster("single", 7003, "--runtime=simulated").start(OLD)
@@ -248,8 +317,11 @@ CASES = {
     "a plain data directory": lambda: data_directory("--unseal"),
     "an encrypted data directory": data_directory,
     "a snapshot and its log archive": snapshot_and_archive,
-    "three members under writes": rolling_upgrade,
 }
+if "feature level: 9" in run(OLD, "version"):
+    CASES["three members under writes"] = rolling_upgrade
+else:
+    CASES |= {"the refusal beside its members": refusal_beside_older_members, "three members, one of them dead": all_stopped_and_one_dead}
 # That release had neither persistent volumes nor federation.
 if RELEASE != "4ed1652":
     CASES |= {"a node with a local volume": node_with_a_local_volume, "a hub with a Placement": hub_with_a_placement}

@@ -273,12 +273,8 @@ impl Persistent {
 
     async fn store(&self, (uid, volume): &Key, record: &Record) -> Result<(), PersistentError> {
         let directory = if record.is_released { record::released_dir(&self.root).join(uid) } else { self.pod_dir(uid) };
-        let (root, uid, name, stored) = (self.root.clone(), uid.clone(), volume.clone(), record.clone());
-        blocking(move || {
-            record::store(&directory, &name, &stored)?;
-            if stored.is_released { record::link_released(&root, &uid) } else { Ok(()) }
-        })
-        .await
+        let (name, stored) = (volume.clone(), record.clone());
+        blocking(move || record::store(&directory, &name, &stored)).await
     }
 
     /// The volume's directory is named after its PersistentVolume. If the pod has that name twice, the second gets a suffix.

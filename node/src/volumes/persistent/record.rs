@@ -24,31 +24,8 @@ pub(super) fn released_dir(root: &Path) -> PathBuf {
     root.join(RELEASED)
 }
 
-/// Keeps a link to the pod's released records in `pods/UID.released` while it has any.
-///
-/// Release f5889dea reads only `pods`. Through the link it takes them for those of a deleted pod, and so unstages
-/// their disks before it lets them be detached, should the node be taken back to it.
-pub(super) fn link_released(root: &Path, uid: &str) -> Result<(), PersistentError> {
-    let (records, directory) = (released_dir(root).join(uid), root.join("pods").join([uid, LINK_SUFFIX].concat()));
-    let (link, mut outcome) = (directory.join(RECORDS), Ok(()));
-    if !records.exists() {
-        outcome = std::fs::remove_file(&link);
-        paths::remove_empty(&directory);
-    }
-    // Checked again, since another volume of the pod may have been released meanwhile.
-    if records.exists() {
-        let target = Path::new("../..").join(RELEASED).join(uid).join(RECORDS);
-        outcome = std::fs::create_dir_all(&directory).and_then(|()| std::os::unix::fs::symlink(target, &link));
-    }
-    match outcome {
-        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
-            Err(PersistentError::io(&link, error))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Whether this entry of `pods` links to released records. One without any is left over, and goes as a deleted pod's does.
+/// Whether this entry of `pods` is a link to released records, as releases 0.2.0 and 0.3.0 made them. Once it leads to none,
+/// it goes as a deleted pod's directory does.
 pub(crate) fn is_released_link(entry: &Path) -> bool {
     entry.as_os_str().as_encoded_bytes().ends_with(LINK_SUFFIX.as_bytes())
         && std::fs::read_dir(entry.join(RECORDS)).is_ok_and(|mut records| records.next().is_some())
@@ -270,18 +247,17 @@ mod tests {
     }
 
     #[test]
-    fn a_released_record_is_linked_into_the_pods_and_still_loaded_once() {
+    fn a_released_record_with_a_link_of_release_0_3_0_is_loaded_once() {
         let root = tempfile::tempdir().unwrap();
         let (root, link) = (root.path(), root.path().join("pods/gone.released"));
-        std::fs::create_dir(root.join("pods")).unwrap();
+        std::fs::create_dir_all(&link).unwrap();
         store(&released_dir(root).join("gone"), "disk", &Record { id: "pv".into(), ..Record::default() }).unwrap();
-        link_released(root, "gone").unwrap();
+        std::os::unix::fs::symlink(format!("../../{RELEASED}/gone/{RECORDS}"), link.join(RECORDS)).unwrap();
         assert!(link.join("persistent/disk.json").is_file());
         let loaded: Vec<_> = load(root).records.into_iter().map(|(key, record)| (key.0, record.is_released)).collect();
         assert_eq!(loaded, [("gone".to_owned(), true)]);
         std::fs::remove_dir_all(released_dir(root).join("gone")).unwrap();
-        link_released(root, "gone").unwrap();
-        assert!(!link.exists());
+        assert!(!is_released_link(&link) && load(root).damaged.is_empty());
     }
 
     #[test]

@@ -249,12 +249,10 @@ impl Persistent {
     pub(super) async fn forget(&self, key: &Key) -> Result<(), PersistentError> {
         let (own, released, name) =
             (self.pod_dir(&key.0), record::released_dir(&self.root).join(&key.0), key.1.clone());
-        let (root, uid) = (self.root.clone(), key.0.clone());
         blocking(move || {
             record::remove(&released, &name)?;
             paths::remove_empty(&released.join(record::RECORDS));
             paths::remove_empty(&released);
-            record::link_released(&root, &uid)?;
             record::remove(&own, &name)
         })
         .await?;
