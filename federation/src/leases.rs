@@ -27,7 +27,7 @@ use crate::fencing::arbiter::{Arbiter, Assignment, Claim, Now, Origin, Record, R
 use crate::members::{MemberCluster, Registry};
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
-use crate::propagate::restore::{self, Review};
+use crate::propagate::inputs::restore::{self, Review};
 use crate::watcher::{self, Cache, Event, Source};
 
 const LEASES: Resource = Resource::new("coordination.k8s.io/v1", "leases", "Lease");

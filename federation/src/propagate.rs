@@ -1,52 +1,31 @@
 //! Copies the hub's objects to the member clusters, and merges their status back.
 //!
-//! One task, the [`planner`], owns the decisions and says for each object and member what is wanted. One [`worker`] for
-//! each member makes it so, with a queue of its own, so that a slow member delays no other. They share only the
-//! member's [`link`] and the planner's inbox.
+//! Data flows through four groups of modules:
+//! 1. [`inputs`] watch and parse the templates on the hub, and what the members already have.
+//! 2. [`decisions`] are pure functions from those inputs to the clusters of each object, and to its copy for each.
+//! 3. [`writes`] store each decision on the hub, and only then bring the copies in line with it.
+//! 4. [`status`] assesses the copies and merges their status. Moves and rollouts wait for it, which closes the loop.
+//!
+//! One task, the [`planner`], drives that loop and says for each object and member what is wanted. One
+//! [`writes::worker`] for each member makes it so, with a queue of its own, so that a slow member delays no other. They
+//! share only the member's [`link`] and the planner's inbox. [`rollout`] has the revisions and checks of staged rollouts.
+//! [`adopt`], [`explain`] and [`preview`] run in the commands of `quorate federation`.
 //!
 //! Nothing is stored for a copy. It names its template, its decision and a hash of its content in annotations, so a new
 //! leader verifies all copies by listing them. A copy is deleted only when the planner says so, and one that
-//! [`claims`] depend on only after a user's [`deletion`] of its template. After a [`restore`] nothing is changed unasked.
+//! [`inputs::claims`] depend on only after a user's [`deletion`] of its template. After an [`inputs::restore`] nothing is
+//! changed unasked.
 
 pub mod adopt;
-mod claims;
-mod defaults;
-pub mod deletion;
+mod decisions;
 pub mod explain;
-mod fit;
-mod homes;
-pub(crate) mod kinds;
+pub mod inputs;
 mod link;
-mod lookup;
-mod marks;
-mod merge;
-mod mistakes;
-mod moving;
-mod next_record;
-mod ordinals;
-mod outbox;
-mod ownership;
-mod placing;
 mod planner;
 pub mod preview;
-mod rbac;
-mod readiness;
-mod release;
-mod render;
-pub mod report;
-pub mod restore;
 pub mod rollout;
-mod schema;
-mod served;
-mod shares;
-mod skip_mark;
-mod store;
-mod survey;
-pub(crate) mod template;
-mod usage;
-mod webhook;
-mod worker;
-mod write;
+pub mod status;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -58,10 +37,11 @@ use quorate_env::{Backoff, Scope};
 use serde_json::json;
 use tokio::sync::{Notify, Semaphore, watch};
 
-use self::deletion::Tombstone;
-use self::kinds::{Kind, ObjectKey};
+use self::decisions::render;
+use self::inputs::deletion::{self, Tombstone};
+use self::inputs::kinds::{Kind, ObjectKey};
+use self::inputs::restore::Restore;
 use self::link::Observed;
-use self::restore::Restore;
 use crate::client::{Client, Error, Request, text};
 use crate::config::Config;
 use crate::members::Registry;

@@ -339,7 +339,7 @@ fn server_config(flags: &ApiFlags) -> anyhow::Result<ServerConfig> {
         webhook_budget: flags.admission_webhook_budget,
         request_timeout: flags.request_timeout,
         pod_groups: flags.pod_groups,
-        on_delete: flags.hub.then_some(quorate_federation::propagate::deletion::note_options),
+        on_delete: flags.hub.then_some(quorate_federation::propagate::inputs::deletion::note_options),
         pod_table_hint: flags.hub.then_some(hub_role::POD_TABLE_HINT),
         memory_bytes: crate::process::memory_limit::read()?,
         unverified_node_addresses: flags.unverified_node_addresses.clone(),

@@ -13,7 +13,7 @@ use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
-use quorate_federation::propagate::deletion;
+use quorate_federation::propagate::inputs::deletion;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Restore, Restored};
 use quorate_raft_store::{Config, Disk, Network, Sealing, SimulatedDisk, Store, Timers};
 

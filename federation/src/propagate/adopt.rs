@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::kinds::{self, DEFINITIONS, Kind, ObjectKey};
+use super::decisions::{render, usage};
+use super::inputs::claims;
+use super::inputs::kinds::{self, DEFINITIONS, Kind, ObjectKey};
+use super::inputs::template::{POD_SECURITY, Template, remove};
 use super::rollout::Error;
-use super::template::{POD_SECURITY, Template, remove};
-use super::{LOCAL_LABEL, MANAGED_LABEL, claims, render, usage};
+use super::{LOCAL_LABEL, MANAGED_LABEL};
 use crate::client::{self, Client, Resource, items, text};
 use crate::cluster::CLUSTERS;
 use crate::placement::behaviour::is_token_secret;

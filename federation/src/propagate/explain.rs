@@ -6,10 +6,10 @@ use quorate_api::resource::table;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::kinds::{self, DEFINITIONS, Definition, Kind, ObjectKey};
-use super::report::{Report, Row, State};
-use super::template::Template;
-use super::worker::scale_target;
+use super::inputs::kinds::{self, DEFINITIONS, Definition, Kind, ObjectKey};
+use super::inputs::template::Template;
+use super::status::report::{Report, Row, State};
+use super::writes::worker::scale_target;
 use crate::client::{Client, Error};
 use crate::cluster::{CLUSTERS, Cluster};
 use crate::placement::DECISIONS;
@@ -176,7 +176,7 @@ fn of_namespace(policy: Option<&Policy>, stored: &Stored, clusters: &[Cluster]) 
 fn of_object(template: &Template, policy: &Policy, stored: &Stored, record: &Record) -> Section {
     let (object, decision, report) = (template.key.to_string(), &stored.spec, &stored.status);
     let mut section = section(&object, policy, stored);
-    for (cluster, replicas) in super::shares::of(template, record, &policy.behaviour) {
+    for (cluster, replicas) in super::decisions::shares::of(template, record, &policy.behaviour) {
         let assignment = decision.clusters.iter().find(|assignment| assignment.name == cluster);
         let details = match assignment {
             _ if decision.pinned.contains_key(&object) => "pinned to its volumes".to_owned(),

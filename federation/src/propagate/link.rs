@@ -10,12 +10,12 @@ use quorate_env::clock::Instant;
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use super::claims::{Claims, Holdings};
-use super::deletion::Options;
-use super::kinds::{self, Kind, ObjectKey, within};
-use super::marks::{Marks, Origin};
-use super::render::{self, Target};
-use super::report::State;
+use super::decisions::render::{self, Target};
+use super::inputs::claims::{Claims, Holdings};
+use super::inputs::deletion::Options;
+use super::inputs::kinds::{self, Kind, ObjectKey, within};
+use super::inputs::marks::{Marks, Origin};
+use super::status::report::State;
 use super::{FIELD_MANAGER, Hub};
 use crate::client::{Client, Error, items, text};
 use crate::object::Meta;

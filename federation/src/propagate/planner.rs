@@ -1,8 +1,7 @@
 //! The one task that owns the decisions. It never waits for a member, and its writes to the hub run beside it.
 //!
 //! The modules below gather facts from the watches and carry out the results. The decisions between the two are pure
-//! functions of typed inputs: [`super::next_record`], [`super::placing`], [`super::moving`], [`super::fit`] and
-//! [`crate::placement`].
+//! functions of typed inputs, in [`super::decisions`] and [`crate::placement`].
 
 mod accounts;
 mod autoscalers;
@@ -42,13 +41,14 @@ use serde_json::Value;
 
 use self::members::{Fleets, Peer};
 use self::policies::Policies;
-use super::kinds::{self, DEFINITIONS, ObjectKey};
-use super::outbox::{Outbox, Slot, Written};
-use super::report::Report;
+use super::inputs::kinds::{self, DEFINITIONS, ObjectKey};
+use super::inputs::restore;
+use super::inputs::store::Store;
+use super::inputs::webhook::Skipped;
 use super::rollout::revision;
-use super::store::Store;
-use super::webhook::Skipped;
-use super::{Dirty, Hub, restore};
+use super::status::report::Report;
+use super::writes::outbox::{Outbox, Slot, Written};
+use super::{Dirty, Hub};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error};
 use crate::fetch::Fetch;

@@ -11,6 +11,7 @@ mod undo;
 use serde_json::json;
 
 pub use self::undo::Undo;
+use super::status::report::{ROLLOUT_REASONS, Report};
 use crate::client::{self, Client};
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
@@ -18,7 +19,6 @@ use crate::placement::decide::Note;
 use crate::placement::policy::PolicyName;
 use crate::placement::record::Record;
 use crate::placement::rollout::{Phase, Progress};
-use crate::propagate::report::{ROLLOUT_REASONS, Report};
 
 /// With a namespace's name, the annotation of a policy that approves a step of its rollout.
 pub(super) const APPROVAL_PREFIX: &str = "approval.federation.quorate.io/";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use quorate_federation::client::Client;
-use quorate_federation::propagate::restore::Review;
+use quorate_federation::propagate::inputs::restore::Review;
 
 use super::join::{Hub, POLL};
 use crate::{command, flags};

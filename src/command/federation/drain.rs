@@ -10,7 +10,7 @@ use quorate_federation::placement::DRAIN_TAINT;
 use quorate_federation::placement::decide::listed;
 use quorate_federation::propagate::explain::Stored;
 use quorate_federation::propagate::preview::Preview;
-use quorate_federation::propagate::report::State;
+use quorate_federation::propagate::status::report::State;
 use serde_json::json;
 
 use super::dry_run;

@@ -1,8 +1,8 @@
 //! `--dry-run` of `place`, `drain` and `rebalance`.
 
 use quorate_federation::client::Client;
+use quorate_federation::propagate::inputs::restore::Review;
 use quorate_federation::propagate::preview::Preview;
-use quorate_federation::propagate::restore::Review;
 
 use crate::command;
 

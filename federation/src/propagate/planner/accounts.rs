@@ -5,7 +5,7 @@
 
 use super::versions::Wanted;
 use super::{Inputs, Unit};
-use crate::propagate::kinds::ObjectKey;
+use crate::propagate::inputs::kinds::ObjectKey;
 use crate::propagate::rollout::accounts::{former_users, is_revocable};
 
 impl Unit {

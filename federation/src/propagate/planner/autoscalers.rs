@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use super::members::Peer;
 use super::status::settle;
 use super::{Inputs, Planner};
-use crate::propagate::kinds::{self, ObjectKey};
+use crate::propagate::inputs::kinds::{self, ObjectKey};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Entry, Want};
-use crate::propagate::outbox::Slot;
-use crate::propagate::template::Template;
-use crate::propagate::worker::scale_target;
+use crate::propagate::writes::outbox::Slot;
+use crate::propagate::writes::worker::scale_target;
 
 impl Peer {
     /// Whether it has a copy that the hub has not begun to withdraw.

@@ -7,8 +7,8 @@ use super::{Inputs, Unit};
 use crate::members::Reach;
 use crate::placement::decision::Assignment;
 use crate::placement::record::{Record, Stateful};
-use crate::propagate::kinds::{self, ObjectKey};
-use crate::propagate::template::Template;
+use crate::propagate::inputs::kinds::{self, ObjectKey};
+use crate::propagate::inputs::template::Template;
 
 impl Inputs {
     pub(super) fn records<'a>(&'a self, namespace: &str) -> impl Iterator<Item = &'a Record> {

@@ -13,10 +13,11 @@ use crate::placement::decide::{Note, listed};
 use crate::placement::divide::divide;
 use crate::placement::policy::labels;
 use crate::placement::record::Record;
-use crate::propagate::kinds::{self, ObjectKey};
-use crate::propagate::render::Adaptation;
-use crate::propagate::template::Template;
-use crate::propagate::{merge, ordinals, shares};
+use crate::propagate::decisions::render::Adaptation;
+use crate::propagate::decisions::{ordinals, shares};
+use crate::propagate::inputs::kinds::{self, ObjectKey};
+use crate::propagate::inputs::template::Template;
+use crate::propagate::status::merge;
 
 const BUDGET_FIELDS: [&str; 2] = ["minAvailable", "maxUnavailable"];
 

@@ -10,11 +10,12 @@ use crate::members::Reach;
 use crate::placement::decide::Note;
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
-use crate::propagate::homes::{self, Review, Site};
-use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::decisions::homes::{self, Review, Site};
+use crate::propagate::decisions::shares;
+use crate::propagate::inputs::kinds::{ObjectKey, within};
+use crate::propagate::inputs::lookup;
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::Want;
-use crate::propagate::template::Template;
-use crate::propagate::{lookup, shares};
 
 /// The most blocked objects that one report explains.
 const NOTES_MAX: usize = 8;

@@ -7,13 +7,13 @@ use crate::client::items;
 use crate::members::Reach;
 use crate::placement::decide::{Note, listed};
 use crate::placement::rollout::Progress;
-use crate::propagate::kinds::{self, Kind, ObjectKey, within};
+use crate::propagate::inputs::kinds::{self, Kind, ObjectKey, within};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::Entry;
-use crate::propagate::merge::{Part, count};
-use crate::propagate::readiness::{self, Readiness};
-use crate::propagate::report::{self, State};
 use crate::propagate::rollout::revision::{Version, key_of};
-use crate::propagate::template::Template;
+use crate::propagate::status::merge::{Part, count};
+use crate::propagate::status::readiness::{self, Readiness};
+use crate::propagate::status::report::{self, State};
 
 /// By cluster and object: the replicas with which a copy was first seen rolled out. Later it is held to no more than
 /// these, so that an autoscaler's new pods do not count against the revision.

@@ -11,9 +11,9 @@ use super::versions::Wanted;
 use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
 use crate::placement::record::Record;
-use crate::propagate::kinds::{CRON_JOB, JOB, ObjectKey};
+use crate::propagate::inputs::kinds::{CRON_JOB, JOB, ObjectKey};
 use crate::propagate::link::{Listing, Observed, Want};
-use crate::propagate::merge::count;
+use crate::propagate::status::merge::count;
 
 /// Without `failover`: how long a CronJob waits for an old cluster that has become unreachable.
 const OUTAGE_WAIT: Duration = Duration::from_mins(1);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Inputs, Unit};
-use crate::propagate::deletion::Options;
-use crate::propagate::kinds::{self, ObjectKey};
+use crate::propagate::inputs::deletion::Options;
+use crate::propagate::inputs::kinds::{self, ObjectKey};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Kept, Neighbours, Observed, Step, Want};
-use crate::propagate::template::Template;
 
 /// The object on the hub.
 pub(super) struct Subject<'a> {

@@ -13,10 +13,11 @@ use crate::client::items;
 use crate::placement::limits::Load;
 use crate::placement::nodes::{Demand, Node};
 use crate::placement::record::Record;
-use crate::propagate::merge::count;
-use crate::propagate::template::Template;
-use crate::propagate::usage::Meter;
-use crate::propagate::{fit, kinds, render, shares};
+use crate::propagate::decisions::usage::Meter;
+use crate::propagate::decisions::{fit, render, shares};
+use crate::propagate::inputs::kinds;
+use crate::propagate::inputs::template::Template;
+use crate::propagate::status::merge::count;
 
 /// How long new pods may take to show in their cluster's free resources.
 const REPORT_LAG: Duration = Duration::from_secs(3);

@@ -17,10 +17,10 @@ use crate::members::capacity::Strain;
 use crate::members::timers::Timers;
 use crate::members::{MemberCluster, Reach};
 use crate::placement::fleet::{Candidate, Change, Fleet, Health, STABLE_AFTER, brakes};
-use crate::propagate::kinds::within;
+use crate::propagate::inputs::kinds::within;
 use crate::propagate::link::Link;
-use crate::propagate::outbox::{Slot, Written};
-use crate::propagate::worker;
+use crate::propagate::writes::outbox::{Slot, Written};
+use crate::propagate::writes::worker;
 
 pub(super) struct Peer {
     pub link: Arc<Link>,

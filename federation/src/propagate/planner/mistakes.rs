@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::Planner;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::Policy;
-use crate::propagate::kinds::ObjectKey;
-use crate::propagate::mistakes::{is_mistake, unused, unused_resource};
+use crate::propagate::decisions::mistakes::{is_mistake, unused, unused_resource};
+use crate::propagate::inputs::kinds::ObjectKey;
 
 /// The mistakes of a ClusterPlacement that show only across its namespaces.
 #[derive(Clone, Debug, Default)]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
 use crate::placement::policy::PolicyName;
-use crate::propagate::kinds::ObjectKey;
+use crate::propagate::decisions::moving::{self, Site, Verdict};
+use crate::propagate::inputs::kinds::ObjectKey;
 use crate::propagate::link::SCALE_DOWN_LAG;
-use crate::propagate::moving::{self, Site, Verdict};
 
 impl Inputs {
     /// The objects whose policy has no usable decision because of a mistake, each with that policy.

@@ -11,7 +11,7 @@ use crate::client::Resource;
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::{CLUSTER_PLACEMENTS, PLACEMENTS};
 use crate::propagate::Hub;
-use crate::propagate::deletion::Safeguards;
+use crate::propagate::inputs::deletion::Safeguards;
 use crate::watcher::{self, Cache, Source};
 
 pub(super) struct Policies {

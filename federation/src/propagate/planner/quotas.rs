@@ -12,12 +12,12 @@ use super::{Inputs, Planner, Unit};
 use crate::client::items;
 use crate::placement::decide::{Note, listed};
 use crate::placement::quota::{Demand, Need, admit, divide};
-use crate::propagate::kinds::{self, ObjectKey, within};
+use crate::propagate::decisions::render::Target;
+use crate::propagate::decisions::usage::{self, Meter};
+use crate::propagate::inputs::kinds::{self, ObjectKey, within};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Entry, Want};
-use crate::propagate::merge::count;
-use crate::propagate::render::Target;
-use crate::propagate::template::Template;
-use crate::propagate::usage::{self, Meter};
+use crate::propagate::status::merge::count;
 
 /// Of one copy, in pods; for a claim, in claims.
 #[derive(Debug, Default)]

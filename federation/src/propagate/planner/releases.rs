@@ -14,9 +14,9 @@ use crate::placement::decide::Note;
 use crate::placement::decision::{Assignment, Decision};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
-use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::release::{self, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, namespace_of_hook};
-use crate::propagate::template::Template;
+use crate::propagate::decisions::release::{self, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, namespace_of_hook};
+use crate::propagate::inputs::kinds::{self, ObjectKey, within};
+use crate::propagate::inputs::template::Template;
 
 /// A cluster-scoped object of a release.
 #[derive(Debug, PartialEq, Eq)]

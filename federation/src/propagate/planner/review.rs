@@ -9,11 +9,11 @@ use super::status::settle;
 use super::{Inputs, Planner};
 use crate::client::text;
 use crate::placement::stable_hash;
-use crate::propagate::kinds::DEFINITION;
+use crate::propagate::inputs::kinds::DEFINITION;
+use crate::propagate::inputs::restore::{self, Review};
 use crate::propagate::link::{Copies, Listing, Step, Surplus, Want};
-use crate::propagate::outbox::Slot;
-use crate::propagate::report::State;
-use crate::propagate::restore::{self, Review};
+use crate::propagate::status::report::State;
+use crate::propagate::writes::outbox::Slot;
 
 /// The size of the list, in bytes. A ConfigMap holds 1 MiB; the members that do not fit follow in the next round.
 const LIST_BYTES_MAX: usize = 900_000;

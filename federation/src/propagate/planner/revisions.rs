@@ -13,10 +13,10 @@ use super::{Inputs, Planner, Unit};
 use crate::client::{Client, Error};
 use crate::placement::policy::PolicyName;
 use crate::placement::rollout::{Entry, Progress};
-use crate::propagate::outbox::{Slot, Written};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::rollout::kubectl;
 use crate::propagate::rollout::revision::{self, PARTS_MAX, Revision};
-use crate::propagate::template::Template;
+use crate::propagate::writes::outbox::{Slot, Written};
 
 /// How long a namespace must stay unchanged, so that the objects of one `helm upgrade` share a revision.
 pub(super) const QUIET: Duration = Duration::from_secs(2);

@@ -13,8 +13,8 @@ use super::revisions::QUIET;
 use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
 use crate::placement::policy::PolicyName;
-use crate::propagate::kinds::ObjectKey;
-use crate::propagate::template::Template;
+use crate::propagate::inputs::kinds::ObjectKey;
+use crate::propagate::inputs::template::Template;
 
 #[derive(Clone, Copy, Debug)]
 struct Scale {

@@ -15,10 +15,11 @@ use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{self, Decision};
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
-use crate::propagate::kinds::ObjectKey;
-use crate::propagate::outbox::{Slot, Written};
+use crate::propagate::decisions::next_record;
+use crate::propagate::inputs::kinds::ObjectKey;
 use crate::propagate::rollout::revision::key_of;
-use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN, next_record};
+use crate::propagate::writes::outbox::{Slot, Written};
+use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
 
 /// Whether a cluster without ready nodes counts as lost.
 fn counts_nodes(namespace: &str, unit: &Unit) -> bool {

@@ -15,14 +15,14 @@ use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::PolicyName;
 use crate::propagate::FIELD_MANAGER;
-use crate::propagate::kinds::{self, ObjectKey, within};
+use crate::propagate::inputs::kinds::{self, ObjectKey, within};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Kept, Surplus, Want};
-use crate::propagate::merge::{drop_unused_claims, limit_to_existing, merge, summary_replica_set};
-use crate::propagate::outbox::{Slot, Written};
-use crate::propagate::readiness::{self, Readiness};
-use crate::propagate::report::{self, Report, Site, State};
 use crate::propagate::rollout::failure::{show_failure, without_failure};
-use crate::propagate::template::Template;
+use crate::propagate::status::merge::{drop_unused_claims, limit_to_existing, merge, summary_replica_set};
+use crate::propagate::status::readiness::{self, Readiness};
+use crate::propagate::status::report::{self, Report, Site, State};
+use crate::propagate::writes::outbox::{Slot, Written};
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");
 /// The reasons of false conditions that deserve no warning.

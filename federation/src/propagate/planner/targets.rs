@@ -10,15 +10,15 @@ use super::versions::Wanted;
 use super::{Inputs, Planner, Unit};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
-use crate::propagate::defaults::Defaulted;
-use crate::propagate::deletion::Options;
-use crate::propagate::kinds::{self, ObjectKey, within};
+use crate::propagate::decisions::placing::{self, Destination};
+use crate::propagate::decisions::render::{Adaptation, Rendered, Target};
+use crate::propagate::decisions::shares;
+use crate::propagate::inputs::defaults::Defaulted;
+use crate::propagate::inputs::deletion::Options;
+use crate::propagate::inputs::kinds::{self, ObjectKey, within};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Kept, Otherwise, Step, Want};
-use crate::propagate::placing::{self, Destination};
-use crate::propagate::render::{Adaptation, Rendered, Target};
 use crate::propagate::rollout::revision::key_of;
-use crate::propagate::shares;
-use crate::propagate::template::Template;
 
 /// The clusters whose copies are planned. `None` stands for all.
 pub(super) type Among<'a> = Option<&'a BTreeSet<String>>;

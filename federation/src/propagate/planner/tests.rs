@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 use self::lab::Lab;
 use self::server::Server;
 use crate::propagate::MANAGED_LABEL;
+use crate::propagate::inputs::restore::Review;
 use crate::propagate::preview::Preview;
-use crate::propagate::restore::Review;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const LONG: Duration = Duration::from_secs(120);

@@ -8,10 +8,10 @@ use futures::FutureExt;
 use super::status::settle;
 use super::{Inputs, Planner};
 use crate::placement::policy::PolicyName;
-use crate::propagate::deletion::{self, Tombstone};
-use crate::propagate::kinds;
+use crate::propagate::inputs::deletion::{self, Tombstone};
+use crate::propagate::inputs::kinds;
 use crate::propagate::link::{Entry, Kept, Want};
-use crate::propagate::outbox::{Slot, Written};
+use crate::propagate::writes::outbox::{Slot, Written};
 
 /// Beyond this many, a namespace with more than an even share has none kept for a member that has not been read. Its
 /// copies with data are then retained.

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::Planner;
 use crate::client::{Severity, record_event};
-use crate::propagate::kinds::ObjectKey;
-use crate::propagate::outbox::{Slot, Written};
+use crate::propagate::inputs::kinds::ObjectKey;
+use crate::propagate::writes::outbox::{Slot, Written};
 
 /// One apply may create the Placement after its workloads.
 const GRACE: Duration = Duration::from_secs(5);

@@ -13,10 +13,10 @@ use super::{Inputs, Planner, Unit};
 use crate::placement::decide::listed;
 use crate::placement::limits::{Limits, MOVED_MAX};
 use crate::placement::record::{Diversion, Record};
-use crate::propagate::kinds::ObjectKey;
+use crate::propagate::decisions::{fit, shares};
+use crate::propagate::inputs::kinds::ObjectKey;
+use crate::propagate::inputs::template::Template;
 use crate::propagate::rollout::revision::key_of;
-use crate::propagate::template::Template;
-use crate::propagate::{fit, shares};
 
 /// The most diverted workloads of one decision, which must stay one small object. Further ones stay where they are.
 const DIVERTED_MAX: usize = 2000;

@@ -8,12 +8,12 @@ use super::{Inputs, Unit};
 use crate::client::text;
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::rollout::{Phase, Progress, Strategy};
-use crate::propagate::defaults::Defaulted;
-use crate::propagate::kinds::{self, Kind, ObjectKey};
-use crate::propagate::render::Target;
+use crate::propagate::decisions::render::Target;
+use crate::propagate::inputs::defaults::Defaulted;
+use crate::propagate::inputs::kinds::{self, Kind, ObjectKey};
+use crate::propagate::inputs::template::Template;
 use crate::propagate::rollout::revision::{Revision, Version, is_setting, is_staged, key_of, supports_hook};
-use crate::propagate::template::Template;
-use crate::propagate::worker::scale_target;
+use crate::propagate::writes::worker::scale_target;
 
 /// What the clusters get of one object.
 #[derive(Debug, Default)]

@@ -9,11 +9,12 @@ use serde_json::json;
 use super::status::settle;
 use super::{Inputs, Planner, Unit};
 use crate::client::{Resource, items};
-use crate::propagate::kinds::{self, ObjectKey};
-use crate::propagate::outbox::Slot;
-use crate::propagate::template::Template;
-use crate::propagate::webhook::{self, Skipped};
-use crate::propagate::{Hub, skip_mark};
+use crate::propagate::Hub;
+use crate::propagate::inputs::kinds::{self, ObjectKey};
+use crate::propagate::inputs::skip_mark;
+use crate::propagate::inputs::template::Template;
+use crate::propagate::inputs::webhook::{self, Skipped};
+use crate::propagate::writes::outbox::Slot;
 use crate::watcher::{Cache, Source};
 
 const API_VERSION: &str = "admissionregistration.k8s.io/v1";

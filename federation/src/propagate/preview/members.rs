@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::client::{Client, Error, text};
-use crate::propagate::claims::{self, CLAIMS, Member};
-use crate::propagate::homes::Site;
-use crate::propagate::kinds::ObjectKey;
+use crate::propagate::Catalog;
+use crate::propagate::decisions::homes::Site;
+use crate::propagate::inputs::claims::{self, CLAIMS, Member};
+use crate::propagate::inputs::kinds::ObjectKey;
+use crate::propagate::inputs::lookup;
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Lookup, Observed};
-use crate::propagate::template::Template;
-use crate::propagate::{Catalog, lookup};
 
 /// One namespace in the members.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::revision::{Revision, key_of};
-use crate::propagate::kinds::ObjectKey;
+use crate::propagate::inputs::kinds::ObjectKey;
 
 /// Each cluster recreates the default account, so deleting its template revokes nothing.
 pub(in crate::propagate) fn is_revocable(key: &ObjectKey) -> bool {

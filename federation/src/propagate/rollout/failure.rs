@@ -6,8 +6,8 @@
 use serde_json::{Value, json};
 
 use crate::client::{items, text};
-use crate::propagate::kinds;
-use crate::propagate::template::{Template, remove};
+use crate::propagate::inputs::kinds;
+use crate::propagate::inputs::template::{Template, remove};
 
 /// Starts the message of each condition that is written here.
 const PREFIX: &str = "staged rollout: ";

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use super::revision::Revision;
 use crate::client::{Client, Error, Resource, items, text};
 use crate::placement::stable_hash;
-use crate::propagate::kinds::STATEFUL_SET;
-use crate::propagate::merge::summary_replica_set;
-use crate::propagate::template::Template;
+use crate::propagate::inputs::kinds::STATEFUL_SET;
+use crate::propagate::inputs::template::Template;
+use crate::propagate::status::merge::summary_replica_set;
 use crate::propagate::{FIELD_MANAGER, LOCAL_LABEL};
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");

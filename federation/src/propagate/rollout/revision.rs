@@ -13,9 +13,10 @@ use crate::cluster::SECRETS;
 use crate::placement::behaviour::is_token_secret;
 use crate::placement::decide::listed;
 use crate::placement::rollout::Entry;
-use crate::propagate::kinds::{self, Kind, ObjectKey};
-use crate::propagate::template::{Template, remove};
-use crate::propagate::{FIELD_MANAGER, rbac, usage};
+use crate::propagate::FIELD_MANAGER;
+use crate::propagate::decisions::{rbac, usage};
+use crate::propagate::inputs::kinds::{self, Kind, ObjectKey};
+use crate::propagate::inputs::template::{Template, remove};
 
 const NAMESPACE: &str = "kube-system";
 /// On each part: the id of its revision.

@@ -11,8 +11,8 @@ use super::revision::{Revision, Version, is_staged, key_of};
 use super::{Error, Rollout};
 use crate::client::{Client, Request, text};
 use crate::placement::rollout::Phase;
-use crate::propagate::kinds::{DEFINITIONS, Kind, ObjectKey};
-use crate::propagate::template::Template;
+use crate::propagate::inputs::kinds::{DEFINITIONS, Kind, ObjectKey};
+use crate::propagate::inputs::template::Template;
 
 const MANAGER: &str = "quorate";
 

@@ -7,8 +7,8 @@ use super::server::Server;
 use super::{CLAIMS, LONG, create, create_owned, make_ready, only, stateful_set, with};
 use crate::client::text;
 use crate::propagate::MANAGED_LABEL;
-use crate::propagate::render::IMPORTED;
-use crate::propagate::template::POD_SECURITY;
+use crate::propagate::decisions::render::IMPORTED;
+use crate::propagate::inputs::template::POD_SECURITY;
 
 fn divided() -> Value {
     json!({"strategy": "Divide"})

@@ -1,8 +1,8 @@
 //! Writes that reach a member cluster after the hub has stopped waiting for them, under one leader or under the next.
 
 use super::*;
-use crate::propagate::restore::LATE_WRITES;
-use crate::propagate::write::RETRY_MAX;
+use crate::propagate::inputs::restore::LATE_WRITES;
+use crate::propagate::writes::write::RETRY_MAX;
 
 #[tokio::test(start_paused = true)]
 async fn a_scale_down_without_an_answer_cannot_land_after_the_move_is_reversed() {

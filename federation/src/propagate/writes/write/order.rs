@@ -1,0 +1,59 @@
+//! Holds back a write until the member has what must come before it.
+
+use super::Task;
+use crate::client::{Error, Resource, items};
+use crate::placement::behaviour::is_token_secret;
+use crate::propagate::decisions::render::Target;
+use crate::propagate::inputs::kinds::{self, ObjectKey, within};
+use crate::propagate::inputs::webhook;
+use crate::propagate::link::{Copies, Link, Listing};
+use crate::propagate::status::report::State;
+
+const ACCOUNTS: Resource = Resource::new("v1", "serviceaccounts", "ServiceAccount");
+
+/// What the write waits for, with the next step.
+pub(super) async fn awaited(link: &Link, task: &Task, target: &Target) -> Result<Option<String>, Error> {
+    let (body, is_new) = (&target.template.body, task.copy.is_none());
+    if let Some(message) = awaited_copy(&link.copies.lock(), target, is_new) {
+        return Ok(Some(message));
+    }
+    // The member deletes a token Secret whose account is missing.
+    if is_new && is_token_secret(body) {
+        let account =
+            body["metadata"]["annotations"]["kubernetes.io/service-account.name"].as_str().unwrap_or_default();
+        if link.rest.get(&ACCOUNTS.path(&task.key.namespace, account)).await?.is_none() {
+            return Ok(Some(format!("waits for serviceaccount/{account}; place it in this cluster")));
+        }
+    }
+    Ok(None)
+}
+
+fn awaited_copy(copies: &Copies, target: &Target, is_new: bool) -> Option<String> {
+    let is_present = |key: &ObjectKey| {
+        let outcome =
+            copies.entries.get(key).filter(|entry| entry.target().is_some()).and_then(|it| it.outcome.as_ref());
+        matches!(outcome, Some((State::Applied | State::Foreign, _)))
+    };
+    if let Some(key) = target.adaptation.webhooks.iter().find(|key| !is_present(key)) {
+        return Some(format!("waits for {key}, whose webhook must check it; place it in this cluster"));
+    }
+    if !is_new || !kinds::is_webhook_configuration(&target.template.kind.id) {
+        return None;
+    }
+    // Until its pods run, a webhook refuses whatever it matches, which may be its own Deployment.
+    let mut services = items(&target.template.body, "/webhooks").iter().filter_map(webhook::service_of);
+    let is_unwritten = |service: &ObjectKey| {
+        within(&copies.entries, &service.namespace).any(|(key, entry)| {
+            let is_served = !matches!(copies.kinds.get(&key.kind), Some(Listing::Failed(_)));
+            let is_due = match entry.outcome {
+                None => true,
+                Some((State::Pending | State::Failed, _)) => {
+                    target.adaptation.is_awaited && kinds::pod_spec(&key.kind).is_some()
+                }
+                Some(_) => false,
+            };
+            is_served && is_due && !entry.is_on_standby() && entry.target().is_some() && entry.copy.is_none()
+        })
+    };
+    services.find(is_unwritten).map(|service| format!("waits for the copies in namespace {}", service.namespace))
+}
