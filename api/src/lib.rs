@@ -2,7 +2,7 @@
 //!
 //! **What for.** Everything that both ends of the API must agree on: which resources exist and how they are named
 //! ([`resource`]), what an object and its metadata look like ([`object`]), the value types with a grammar of their own
-//! ([`quantity`], [`time`], [`int_or_string`], [`selector`]), which nodes a pod may choose ([`placement`]) and what
+//! ([`quantity`], [`time`], [`int_or_string`], [`selector`], [`cron`]), which nodes a pod may choose ([`placement`]) and what
 //! it takes there ([`requests`]), how a refusal is worded ([`status`], [`field`], [`validate`]), and of which release all of it is ([`level`]).
 //! Also the texts of a request that a stranger chooses: its path ([`route`]), its [`query`], a [`continuation`].
 //! And the format of a [`kubeconfig`].
@@ -40,6 +40,7 @@
 pub mod codec;
 pub mod config_file;
 pub mod continuation;
+pub mod cron;
 pub mod duration;
 pub mod fencing;
 pub mod field;
@@ -48,6 +49,7 @@ pub mod kubeconfig;
 pub mod level;
 pub mod lookup;
 pub mod name;
+pub mod numerals;
 pub mod object;
 pub mod ownership;
 pub mod patch;

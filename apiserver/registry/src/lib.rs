@@ -60,7 +60,6 @@ pub mod keep;
 mod lists;
 mod load_balancer;
 mod naming;
-mod numerals;
 pub mod owned;
 mod references;
 mod replicas;

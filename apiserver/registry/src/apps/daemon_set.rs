@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
+use quorate_api::numerals;
 use quorate_api::object::Object;
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use super::super::display::{
 };
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
-use super::super::{int_or_percent, numerals, replicas, selectors};
+use super::super::{int_or_percent, replicas, selectors};
 
 const HISTORY_LIMIT: i64 = 10;
 const TYPES: &[&str] = &["RollingUpdate", "OnDelete"];

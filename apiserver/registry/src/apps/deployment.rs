@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
+use quorate_api::numerals;
 use quorate_api::object::Object;
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ use super::super::display::{
 use super::super::keep::keep_in_metadata;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
-use super::super::{int_or_percent, numerals, replicas};
+use super::super::{int_or_percent, replicas};
 
 const HISTORY_LIMIT: i64 = 10;
 const PROGRESS_SECONDS: i64 = 600;

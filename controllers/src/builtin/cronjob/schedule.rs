@@ -6,12 +6,10 @@
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp};
+use quorate_api::cron::{self, Fields};
 
 /// The 29th of February may be eight years away.
 const SEARCHED_DAYS: usize = 9 * 366;
-const EVERY_HOUR: u64 = (1 << 24) - 1;
-const MONTHS: &[&str] = &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
-const WEEKDAYS: &[&str] = &["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
 #[derive(Debug)]
 pub(super) enum Schedule {
@@ -25,54 +23,24 @@ pub(super) enum Schedule {
 
 #[derive(Debug)]
 pub(super) struct Calendar {
-    minutes: Field,
-    hours: Field,
-    days: Field,
-    months: Field,
-    weekdays: Field,
+    fields: Fields,
     zone: TimeZone,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Field {
-    /// One bit for each value.
-    values: u64,
-    is_wildcard: bool,
 }
 
 impl Schedule {
     /// A `TZ=` prefix, which only objects from old versions have, overrides `zone`.
     pub(super) fn parse(text: &str, mut zone: TimeZone, origin: i64) -> Result<Self, String> {
-        let mut text = text.trim();
-        if let Some((name, rest)) =
-            text.trim_start_matches("CRON_").strip_prefix("TZ=").and_then(|rest| rest.split_once(' '))
-        {
+        let (zone_name, text) = cron::split_zone(text.trim())?;
+        if let Some(name) = zone_name {
             zone = time_zone(name).map_err(|_unknown| format!("unknown time zone {name}"))?;
-            text = rest.trim();
         }
-        if let Some(period) = text.strip_prefix("@every ") {
-            let nanoseconds = quorate_api::duration::nanoseconds(period)?;
-            return Ok(Self::Periodic { origin, period: (nanoseconds / 1_000_000_000).max(1) });
-        }
-        let fields = match text {
-            "@yearly" | "@annually" => "0 0 1 1 *",
-            "@monthly" => "0 0 1 * *",
-            "@weekly" => "0 0 * * 0",
-            "@daily" | "@midnight" => "0 0 * * *",
-            "@hourly" => "0 * * * *",
-            fields => fields,
-        };
-        let [minutes, hours, days, months, weekdays] = fields.split_whitespace().collect::<Vec<_>>()[..] else {
-            return Err("expected five fields: minute, hour, day of month, month, day of week".to_owned());
-        };
-        Ok(Self::Calendar(Calendar {
-            minutes: Field::parse(minutes, 0, 59, &[])?,
-            hours: Field::parse(hours, 0, 23, &[])?,
-            days: Field::parse(days, 1, 31, &[])?,
-            months: Field::parse(months, 1, 12, MONTHS)?,
-            weekdays: Field::parse(weekdays, 0, 6, WEEKDAYS)?,
-            zone,
-        }))
+
+        Ok(match cron::Schedule::parse(text)? {
+            cron::Schedule::Calendar(fields) => Self::Calendar(Calendar { fields, zone }),
+            cron::Schedule::Every { nanoseconds } => {
+                Self::Periodic { origin, period: (nanoseconds / 1_000_000_000).max(1) }
+            }
+        })
     }
 
     /// The first slot after `second`, or none for a date that does not exist.
@@ -101,6 +69,7 @@ impl Schedule {
 impl Calendar {
     /// Searches one period of constant UTC offset after the other.
     fn first_from(&self, mut from: Timestamp) -> Option<i64> {
+        let is_hourly = (0..24).all(|hour| self.fields.hours.has(hour));
         loop {
             let offset = self.zone.to_offset(from);
             let local = self.first_local(offset.to_datetime(from))?;
@@ -108,8 +77,7 @@ impl Calendar {
             let transition = self.zone.following(from).next().map(|transition| transition.timestamp());
             if let Some(transition) = transition.filter(|transition| *transition <= slot) {
                 from = transition;
-            } else if self.hours.values != EVERY_HOUR && self.zone.to_ambiguous_timestamp(local).earlier().ok()? < slot
-            {
+            } else if !is_hourly && self.zone.to_ambiguous_timestamp(local).earlier().ok()? < slot {
                 from = slot.checked_add(SignedDuration::from_secs(1)).ok()?;
             } else {
                 return Some(slot.as_second());
@@ -121,9 +89,9 @@ impl Calendar {
         let dates = std::iter::successors(Some(from.date()), |date| date.tomorrow().ok()).take(SEARCHED_DAYS);
         dates.filter(|date| self.fires_on(*date)).find_map(|date| {
             let first_hour = if date == from.date() { from.hour() } else { 0 };
-            let mut hours = (first_hour..24).filter(|hour| self.hours.has(*hour));
+            let mut hours = (first_hour..24).filter(|hour| self.fields.hours.has(*hour));
             hours.find_map(|hour| {
-                let minutes = (0..60).filter(|minute| self.minutes.has(*minute));
+                let minutes = (0..60).filter(|minute| self.fields.minutes.has(*minute));
                 minutes.map(|minute| date.at(hour, minute, 0, 0)).find(|time| *time >= from)
             })
         })
@@ -131,40 +99,10 @@ impl Calendar {
 
     /// If both the day of month and the day of week are restricted, either one suffices.
     fn fires_on(&self, date: Date) -> bool {
-        let (day, weekday) = (self.days.has(date.day()), self.weekdays.has(date.weekday().to_sunday_zero_offset()));
-        let either = !self.days.is_wildcard && !self.weekdays.is_wildcard;
-        self.months.has(date.month()) && if either { day || weekday } else { day && weekday }
-    }
-}
-
-impl Field {
-    /// A list of `*`, `N` or `N-M`, each with an optional `/STEP`. `names` stand for the values from `first` on.
-    fn parse(text: &str, first: usize, last: usize, names: &[&str]) -> Result<Self, String> {
-        let value = |text: &str| {
-            let named = names.iter().position(|name| text.eq_ignore_ascii_case(name)).map(|position| first + position);
-            named.or_else(|| text.parse().ok()).filter(|value| (first..=last).contains(value))
-        };
-        let term = |term: &str| {
-            let (range, step) = term.split_once('/').map_or((term, None), |(range, step)| (range, Some(step)));
-            let (low, high) = range.split_once('-').map_or((range, None), |(low, high)| (low, Some(high)));
-            let is_star = matches!(low, "*" | "?");
-            let (low, high) = match high {
-                _ if is_star => (first, last),
-                None if step.is_some() => (value(low)?, last),
-                high => (value(low)?, value(high.unwrap_or(low))?),
-            };
-            let step: usize = step.map_or(Some(1), |step| step.parse().ok()).filter(|step| *step > 0 && low <= high)?;
-            let values = (low..=high).step_by(step).map(|value| 1_u64 << value).sum();
-            Some(Self { values, is_wildcard: is_star && step == 1 })
-        };
-        text.split(',').filter(|text| !text.is_empty()).try_fold(Self::default(), |all, text| {
-            let one = term(text).ok_or_else(|| format!("{text:?} is not a value or range within {first}-{last}"))?;
-            Ok(Self { values: all.values | one.values, is_wildcard: all.is_wildcard || one.is_wildcard })
-        })
-    }
-
-    fn has(self, value: i8) -> bool {
-        (self.values >> value) & 1 == 1
+        let Fields { days, months, weekdays, .. } = self.fields;
+        let (day, weekday) = (days.has(date.day()), weekdays.has(date.weekday().to_sunday_zero_offset()));
+        let either = !days.is_wildcard && !weekdays.is_wildcard;
+        months.has(date.month()) && if either { day || weekday } else { day && weekday }
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::num::IntErrorKind;
 
-use quorate_api::quote::quote;
+use crate::quote::quote;
 
 /// A decimal number; `function` is the name that the error gives: `Atoi` or `ParseInt`.
-pub(crate) fn integer(function: &str, text: &str) -> Result<i64, String> {
+pub fn integer(function: &str, text: &str) -> Result<i64, String> {
     text.parse::<i64>().map_err(|error| {
         let overflows = matches!(error.kind(), IntErrorKind::PosOverflow | IntErrorKind::NegOverflow);
         let why = if overflows { "value out of range" } else { "invalid syntax" };
