@@ -1,4 +1,5 @@
 //! Seams to the world: clock, seeded randomness, owned tasks, threads for what blocks, back-off, durable files, standard output.
+//! Also the two limits by key: [`KeyedSemaphore`], at which a caller can wait, and [`FairPool`], which refuses at once.
 //!
 //! The two others are where their one user is: what members say to each other and what they keep passes through
 //! `raft_store`'s `Network` and `Disk`, each real or simulated. Sockets of the API, of nodes and of the balancer, and files
@@ -19,6 +20,7 @@
 //! - what a stopped simulated process has spawned stops with it (`pause::tests`);
 //! - a stall does not count towards a grace period (`grace::tests`);
 //! - a replaced file has its old or its new content, also with concurrent writers or a full disk (`durable::tests`);
+//! - a key takes memory only while it is in use (`fair_pool::tests`, `keyed_semaphore::tests`);
 //! - closing a scope cancels and joins all its tasks (`scope::tests::close_joins_children`);
 //! - a panic ends its task alone, is logged and counted, and told to the owner of its part
 //!   (`scope::tests::{a_panic_ends_its_task_alone_and_is_counted, a_failure_is_told_to_the_whole_part_and_not_beyond}`).
@@ -31,8 +33,10 @@ pub mod blocking;
 pub mod bugs;
 pub mod clock;
 pub mod durable;
+pub mod fair_pool;
 pub mod grace;
 pub mod home;
+mod keyed_semaphore;
 pub mod pause;
 pub mod random;
 pub mod scope;
@@ -41,7 +45,9 @@ pub mod unauthenticated;
 pub use backoff::Backoff;
 pub use blocking::blocking;
 pub use clock::Clock;
+pub use fair_pool::FairPool;
 pub use grace::GraceClock;
+pub use keyed_semaphore::KeyedSemaphore;
 pub use pause::Pause;
 pub use random::Random;
 pub use scope::Scope;

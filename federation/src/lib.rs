@@ -13,7 +13,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `autoscaled`, `client`, `fetch`, `routes`, `shares`
+//! 1. `autoscaled`, `client`, `fetch`, `routes`
 //! 2. `addresses`, `object`, `relay`, `watcher`
 //! 3. `cluster`, `tunnel`
 //! 4. `credentials`, `fencing`
@@ -47,7 +47,6 @@ pub mod propagate;
 mod relay;
 pub mod routes;
 pub mod services;
-mod shares;
 pub mod token;
 mod tunnel;
 mod view;

@@ -12,11 +12,11 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use quorate_api::status::Status;
 use quorate_env::Scope;
+use quorate_env::fair_pool::Permit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::client::Error;
 use crate::routes::{self, Answer, Body, BoxError};
-use crate::shares::Permit;
 
 /// Sends `request` to `target`, a path and query of the client's server. `permit` is held while the response lasts.
 pub(crate) async fn forward(

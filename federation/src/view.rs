@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_api::status::{Reason, Status};
+use quorate_env::fair_pool::Permit;
 use quorate_env::{Env, Scope};
 use serde_json::json;
 
@@ -25,7 +26,6 @@ use crate::client::{Client, escape};
 use crate::cluster::{ALL, GROUP};
 use crate::members::{MemberCluster, Registry};
 use crate::routes::{Answer, Call, Routes};
-use crate::shares::Permit;
 use crate::{relay, token};
 
 /// For administrators to bind: what the contexts of `quorate federation kubeconfig` need on the hub.

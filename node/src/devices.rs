@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use parking_lot::Mutex;
-use quorate_env::{Env, blocking};
+use quorate_env::{Env, KeyedSemaphore, blocking};
 use quorate_node_network::events::{Level, Recorder, node_reference};
 use quorate_reflector::client::{self, Client};
 use tokio::sync::watch;
@@ -25,7 +25,6 @@ use self::drivers::Drivers;
 use self::plugin::Endpoint;
 use self::plugin::inventory::Inventory;
 use self::record::Record;
-use crate::locks::Locks;
 use crate::plugins::CallError;
 use crate::pod_spec::{PodKey, containers};
 
@@ -116,7 +115,7 @@ pub(crate) struct Devices {
     unknown: Mutex<BTreeSet<String>>,
     /// By uid, since when the object of a pod with prepared claims is gone.
     deleted: Mutex<BTreeMap<String, Instant>>,
-    locks: Locks,
+    locks: KeyedSemaphore<1>,
     /// A plugin's devices have changed, which the Node's status shows.
     listed: watch::Sender<()>,
     /// Something has changed that a pod waits for or shows in its status.
@@ -138,7 +137,7 @@ impl Devices {
             records: Mutex::default(),
             unknown: Mutex::default(),
             deleted: Mutex::default(),
-            locks: Locks::new(),
+            locks: KeyedSemaphore::new(),
             listed: watch::Sender::new(()),
             changed: watch::Sender::new(()),
         }
@@ -200,7 +199,7 @@ impl Devices {
     }
 
     async fn acquire(&self, pod: &Pod, freshness: Freshness, ending: &CancellationToken) -> Result<(), DeviceError> {
-        let _alone = self.locks.lock(&PodKey::of(pod).uid).await;
+        let _alone = self.locks.acquire(&PodKey::of(pod).uid).await;
         Box::pin(self.assign(pod, ending)).await?;
         Box::pin(self.prepare_claims(pod, freshness, ending)).await
     }
@@ -213,7 +212,7 @@ impl Devices {
         if !self.records.lock().contains_key(uid) {
             return Ok(());
         }
-        let _alone = self.locks.lock(uid).await;
+        let _alone = self.locks.acquire(uid).await;
         self.update(uid, |record| record.assignments.clear()).await?;
         let is_overdue =
             self.deleted.lock().get(uid).is_some_and(|since| self.env.clock.now() >= *since + ABANDON_AFTER);

@@ -22,7 +22,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
+//! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `huge_pages`, `seats`
 //! 2. `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `csi`
 //! 4. `machine`, `logs`, `images`, `probes`, `devices`, `reverse_tunnel`
@@ -53,7 +53,6 @@ pub mod images;
 mod instruments;
 pub mod join;
 mod kubelet_paths;
-mod locks;
 pub mod logs;
 pub mod machine;
 pub mod objects;

@@ -18,7 +18,6 @@ mod lease;
 mod lock;
 mod maintenance;
 mod password;
-mod shares;
 mod snapshot;
 pub(crate) mod status;
 mod token;
@@ -30,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use quorate_env::{Random, Scope};
+use quorate_env::{FairPool, Random, Scope};
 use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::codec::CompressionEncoding::Gzip;
@@ -46,7 +45,6 @@ use crate::store::Store;
 pub use alarms::alarms;
 use proto::etcdserverpb as pb;
 use proto::quorate::etcd::v1 as command;
-pub use shares::{Share, Shares};
 use token::Tokens;
 pub use unary::Unary;
 
@@ -107,7 +105,7 @@ struct Inner {
     /// Turns to hash a password.
     hashing: Arc<Semaphore>,
     /// Watches and their streams, by user.
-    watches: Shares,
+    watches: FairPool,
     /// Owns the tasks of streams.
     scope: Scope,
 }
@@ -116,7 +114,7 @@ impl Etcd {
     pub fn new(store: Store, options: Options, random: Random, scope: Scope) -> Self {
         let tokens = Tokens::new(store.0.clock.clone(), options.auth_token_ttl);
         let hashing = Arc::new(Semaphore::new(auth::HASHES_AT_ONCE));
-        Self(Arc::new(Inner { store, options, random, tokens, hashing, watches: Shares::default(), scope }), None)
+        Self(Arc::new(Inner { store, options, random, tokens, hashing, watches: FairPool::unbounded(), scope }), None)
     }
 
     /// The same for one client that has shown who it is, which counts wherever it gives no token.

@@ -3,7 +3,7 @@
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
-use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
+use quorate_env::KeyedSemaphore;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 

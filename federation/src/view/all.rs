@@ -6,6 +6,7 @@ use quorate_api::query::Query;
 use quorate_api::resource::Verb;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::{Reason, Status};
+use quorate_env::fair_pool::Permit;
 use serde_json::json;
 
 use super::fan_out::Reader;
@@ -15,7 +16,6 @@ use super::{View, follow, streams};
 use crate::client::text;
 use crate::members::MemberCluster;
 use crate::routes::{self, Answer, Call};
-use crate::shares::Permit;
 
 /// The subresources that are opened by POST and change no object.
 const STREAMS: [&str; 3] = ["exec", "attach", "portforward"];

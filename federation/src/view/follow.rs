@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, StreamBody};
 use quorate_api::query::Query;
 use quorate_api::status::Status;
 use quorate_env::Backoff;
+use quorate_env::fair_pool::Permit;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -23,7 +24,6 @@ use super::{View, merge};
 use crate::client::{escape, text};
 use crate::members::MemberCluster;
 use crate::routes::{self, Answer, BoxError};
-use crate::shares::Permit;
 
 /// Events that wait for a slow client; beyond that the members' watches wait.
 const EVENTS_QUEUED_MAX: usize = 64;

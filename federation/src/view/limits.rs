@@ -1,24 +1,28 @@
 //! Divides the proxied requests, watches and streams among the hub's tenants.
 
 use quorate_api::status::Status;
-
-use crate::shares::{Permit, Pool};
+use quorate_env::fair_pool::{FairPool, Permit};
 
 /// With the reserve it is well below a tunnel's limit, so users cannot starve probes.
 const REQUESTS_MAX: usize = 2048;
 /// Further requests for administrators, in case many tenants have filled the pool together.
 const RESERVED_REQUESTS: usize = 256;
+/// A lone tenant gets a quarter of each pool.
+const FREE_PER_HELD: usize = 3;
 const ADMINISTRATORS: [&str; 2] = ["system:masters", "kubeadm:cluster-admins"];
 
 #[derive(Clone)]
 pub(super) struct Limits {
-    shared: Pool,
-    reserve: Pool,
+    shared: FairPool,
+    reserve: FairPool,
 }
 
 impl Limits {
     pub(super) fn new() -> Self {
-        Self { shared: Pool::new(REQUESTS_MAX), reserve: Pool::new(RESERVED_REQUESTS) }
+        Self {
+            shared: FairPool::new(REQUESTS_MAX, FREE_PER_HELD),
+            reserve: FairPool::new(RESERVED_REQUESTS, FREE_PER_HELD),
+        }
     }
 
     pub(super) fn admit(&self, user: &str, groups: &[String]) -> Result<Permit, Status> {
@@ -26,7 +30,7 @@ impl Limits {
         let is_administrator = groups.iter().any(|group| ADMINISTRATORS.contains(&group.as_str()));
         let reserve = is_administrator.then_some(&self.reserve);
 
-        self.shared.try_acquire(&tenant).or_else(|| reserve?.try_acquire(&tenant)).ok_or_else(|| {
+        self.shared.try_acquire(tenant.clone()).or_else(|| reserve?.try_acquire(tenant.clone())).ok_or_else(|| {
             let message = format!("the hub is proxying too many requests for {tenant}; close some watches or streams");
             Status::too_many_requests(message, 1)
         })

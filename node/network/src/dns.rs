@@ -41,7 +41,6 @@ pub(crate) mod machine;
 mod reload;
 mod routes;
 mod server;
-mod slots;
 mod sockets;
 pub mod standby;
 #[cfg(test)]
@@ -53,6 +52,8 @@ pub mod zone;
 pub const PORT: u16 = 53;
 /// A TCP connection that asks nothing is closed after this.
 pub(crate) const TCP_IDLE: Duration = Duration::from_secs(10);
+/// A client gets a quarter of the connections, and of the relayed questions, that the others have left.
+const FREE_PER_HELD: usize = 3;
 
 #[derive(Debug, Clone)]
 pub struct Settings {

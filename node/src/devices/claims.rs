@@ -146,7 +146,7 @@ impl Devices {
     }
 
     async fn prepare_claim(&self, uid: &str, mut claim: Claim) -> Result<(), DeviceError> {
-        let _alone = self.locks.lock(&claim.lock_key()).await;
+        let _alone = self.locks.acquire(&claim.lock_key()).await;
         let others = self.held_by_others(uid, &claim);
         if let Some(old) = others.iter().find(|other| other.uid != claim.uid) {
             return Err(DeviceError::Replaced { name: old.name.clone(), uid: old.uid.clone() });
@@ -177,7 +177,7 @@ impl Devices {
     }
 
     async fn unprepare_claim(&self, uid: &str, claim: &Claim) -> Result<(), DeviceError> {
-        let _alone = self.locks.lock(&claim.lock_key()).await;
+        let _alone = self.locks.acquire(&claim.lock_key()).await;
         if self.held_by_others(uid, claim).iter().all(|other| other.uid != claim.uid) {
             // If a call fails, the next pod must not take the claim for prepared.
             for own in self.records.lock().get_mut(uid).into_iter().flat_map(|record| &mut record.claims) {

@@ -149,7 +149,7 @@ impl Devices {
 
     async fn save_resources(&self) {
         let Some(root) = self.root.clone() else { return };
-        let _alone = self.locks.lock(record::RESOURCES_FILE).await;
+        let _alone = self.locks.acquire(record::RESOURCES_FILE).await;
         let names = self.inventory.lock().names();
         if let Err(error) = blocking(move || record::save_resources(&root, &names)).await {
             tracing::warn!(%error, "cannot write {}", record::RESOURCES_FILE);

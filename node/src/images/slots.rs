@@ -1,9 +1,8 @@
 //! Shares out the pulls that run at once, so that a registry that hangs, or one namespace, cannot take all.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use quorate_env::KeyedSemaphore;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const PULLS_MAX: usize = 8;
@@ -13,29 +12,23 @@ const NAMESPACE_MAX: usize = 6;
 #[derive(Debug)]
 pub(super) struct Slots {
     all: Arc<Semaphore>,
-    /// Only those in use.
-    shares: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    registries: KeyedSemaphore<REGISTRY_MAX>,
+    namespaces: KeyedSemaphore<NAMESPACE_MAX>,
 }
 
 impl Slots {
     pub(super) fn new() -> Self {
-        Self { all: Arc::new(Semaphore::new(PULLS_MAX)), shares: Mutex::default() }
-    }
-
-    fn share(&self, key: String, size: usize) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock();
-        shares.retain(|_, share| Arc::strong_count(share) > 1);
-        Arc::clone(shares.entry(key).or_insert_with(|| Arc::new(Semaphore::new(size))))
+        Self {
+            all: Arc::new(Semaphore::new(PULLS_MAX)),
+            registries: KeyedSemaphore::new(),
+            namespaces: KeyedSemaphore::new(),
+        }
     }
 
     /// The registry's share comes first: a pull that waits for it must not hold up its namespace's other pulls.
     pub(super) async fn take(&self, registry: &str, namespace: &str) -> Vec<OwnedSemaphorePermit> {
-        let of_registry = self.share(format!("registry {registry}"), REGISTRY_MAX);
-        let of_namespace = self.share(format!("namespace {namespace}"), NAMESPACE_MAX);
-        let mut permits = Vec::new();
-        for semaphore in [of_registry, of_namespace, Arc::clone(&self.all)] {
-            permits.extend(semaphore.acquire_owned().await);
-        }
+        let mut permits = vec![self.registries.acquire(registry).await, self.namespaces.acquire(namespace).await];
+        permits.extend(Arc::clone(&self.all).acquire_owned().await);
         permits
     }
 }

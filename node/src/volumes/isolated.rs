@@ -6,22 +6,20 @@
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 
-use quorate_env::Clock;
+use quorate_env::{Clock, KeyedSemaphore};
 use tokio::sync::{Semaphore, oneshot};
-
-use crate::locks::Locks;
 
 /// For a call that takes no time on a healthy file system.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// Several for each volume of a full node.
 const THREADS_MAX: usize = 4096;
 
-static KEYS: Locks = Locks::new();
+static KEYS: KeyedSemaphore<1> = KeyedSemaphore::new();
 static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 /// Runs `work` on a thread of its own. Dropping the future abandons the thread.
 pub(super) async fn run<T: Send + 'static>(key: &str, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let held = (KEYS.lock(key).await, THREADS.acquire().await);
+    let held = (KEYS.acquire(key).await, THREADS.acquire().await);
     let (done, outcome) = oneshot::channel();
     std::thread::Builder::new().name("volume".to_owned()).spawn(move || {
         let _abandoned = done.send(work());

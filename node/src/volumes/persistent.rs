@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use parking_lot::Mutex;
-use quorate_env::{Env, Scope, blocking};
+use quorate_env::{Env, KeyedSemaphore, Scope, blocking};
 pub(crate) use quorate_local_volumes::volume::VolumeId;
 use quorate_node_network::events::Recorder;
 use quorate_reflector::client::{Client, Resource};
@@ -27,7 +27,6 @@ use self::space::Space;
 use super::{Failure, SetUpError, mount_table};
 use crate::config::Config;
 use crate::csi::Drivers;
-use crate::locks::Locks;
 use crate::objects::Objects;
 use crate::own_node::OwnNode;
 use crate::pod_spec::PodKey;
@@ -82,7 +81,7 @@ pub(crate) struct Persistent {
     names: Mutex<BTreeMap<Key, String>>,
     monitors: Mutex<BTreeMap<Key, Monitor>>,
     /// One operation at a time on each volume, by [`Record::id`].
-    locks: Locks,
+    locks: KeyedSemaphore<1>,
     /// Identifies this data directory.
     installation: Option<String>,
     cgroup_root: String,
@@ -200,7 +199,7 @@ impl Persistent {
             damaged: Mutex::new(Damaged { records: damaged, ..Damaged::default() }),
             names: Mutex::default(),
             monitors: Mutex::default(),
-            locks: Locks::new(),
+            locks: KeyedSemaphore::new(),
         });
         if !is_simulated {
             this.find_orphans().await;
@@ -373,7 +372,7 @@ impl Persistent {
         let id = csi::id(at, bound.as_ref()).unwrap_or_else(|| {
             bound.as_ref().map_or_else(|| format!("{}/{}", key.0, key.1), |own| own.volume_name().to_owned())
         });
-        let _alone = self.locks.lock(&id).await;
+        let _alone = self.locks.acquire(&id).await;
         let known = self.record(&key);
         if known.is_none() && bound.as_ref().is_some_and(Bound::is_for_one_pod) && self.is_shared(at.uid, &id) {
             return Err(PersistentError::SinglePod);

@@ -10,8 +10,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use quorate_env::unauthenticated::{Ticket, Unauthenticated};
-use quorate_env::{Clock, Scope, blocking};
-use quorate_raft_store::etcd::Shares;
+use quorate_env::{Clock, FairPool, Scope, blocking};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -163,7 +162,7 @@ pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scop
 async fn accept(listening: Listening, front: Front, unauthenticated: Unauthenticated, clock: Clock, scope: Scope) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let clients = scope.part("clients");
-    let shares = Shares::default();
+    let shares = FairPool::unbounded();
     let mut logged = None;
     loop {
         if slots.available_permits() <= RESERVED_CONNECTIONS
@@ -189,7 +188,7 @@ async fn accept(listening: Listening, front: Front, unauthenticated: Unauthentic
         match accepted {
             Ok((stream, address)) => {
                 let limit = if slots.available_permits() < RESERVED_CONNECTIONS { FEW_CONNECTIONS } else { usize::MAX };
-                let Some(share) = shares.take(address.ip().to_string(), limit) else { continue };
+                let Some(share) = shares.try_acquire_up_to(address.ip(), limit) else { continue };
 
                 let (front, clock, inner) = (front.clone(), clock.clone(), clients.clone());
                 let tls = listening.tls.clone();

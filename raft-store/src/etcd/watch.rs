@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use quorate_env::fair_pool::Permit;
 use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -69,18 +70,18 @@ impl Watch for Etcd {
 }
 
 impl Etcd {
-    fn watch_share(&self, user: String) -> Result<super::Share, Status> {
+    fn watch_share(&self, user: String) -> Result<Permit, Status> {
         let limit = if self.asks_users() { MAX_WATCHES_OF_USER } else { usize::MAX };
         let refusal = || format!("quorate: a user has at most {limit} watches and streams on a member; cancel some");
 
-        self.0.watches.take(user, limit).ok_or_else(|| Status::resource_exhausted(refusal()))
+        self.0.watches.try_acquire_up_to(user, limit).ok_or_else(|| Status::resource_exhausted(refusal()))
     }
 }
 
 /// One stream's watches, by their numbers. Dropping a control ends its watch.
 struct Stream {
     etcd: Etcd,
-    _share: super::Share,
+    _share: Permit,
     /// Says who asks.
     metadata: MetadataMap,
     answers: Answers,
@@ -92,7 +93,7 @@ struct OpenWatch {
     control: mpsc::Sender<Control>,
     /// The key and the range's end, as requested.
     keys: [Bytes; 2],
-    _share: super::Share,
+    _share: Permit,
 }
 
 /// Why a watch was not made.

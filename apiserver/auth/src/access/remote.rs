@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::{Client, Fault};
-use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
-use quorate_env::Clock;
+use quorate_env::{Clock, KeyedSemaphore};
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 

@@ -1,10 +1,11 @@
 //! A member's streams, shared out by tenant: a user, or all service accounts of a namespace. They hold no seat of fairness.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use quorate_env::KeyedSemaphore;
+use quorate_env::fair_pool::{FairPool, Permit};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::NodeError;
 
@@ -13,22 +14,24 @@ const STREAMS_MAX: usize = 4096;
 /// Of one user to one node: enough for the logs of 110 pods of three containers. The node limits the sum over all members.
 const TO_A_NODE_MAX: usize = 384;
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Shares(Arc<Mutex<Held>>);
+#[derive(Clone, Debug)]
+pub(super) struct Shares {
+    streams: FairPool,
+    /// By node and tenant.
+    to_nodes: Arc<KeyedSemaphore<TO_A_NODE_MAX>>,
+}
 
-#[derive(Debug, Default)]
-struct Held {
-    count: usize,
-    /// For each stream the node that it leads to, if to any.
-    by_user: BTreeMap<String, Vec<Option<SocketAddr>>>,
+impl Default for Shares {
+    fn default() -> Self {
+        Self { streams: FairPool::new(STREAMS_MAX, 1), to_nodes: Arc::default() }
+    }
 }
 
 /// A place among the streams, until it is dropped.
 #[derive(Debug)]
 pub struct Slot {
-    shares: Shares,
-    user: String,
-    node: Option<SocketAddr>,
+    _stream: Permit,
+    _to_node: Option<OwnedSemaphorePermit>,
 }
 
 /// A user who may create service accounts has any number of names, so they count as their namespace.
@@ -39,30 +42,12 @@ fn tenant(user: &str) -> &str {
 
 impl Shares {
     pub(super) fn take(&self, user: &str, node: Option<SocketAddr>) -> Result<Slot, NodeError> {
-        let (user, mut held) = (tenant(user), self.0.lock());
-        let own = held.by_user.get(user).map(Vec::as_slice).unwrap_or_default();
-        let to_node = own.iter().filter(|to| to.is_some() && **to == node).count();
-        if own.len() >= STREAMS_MAX - held.count || to_node >= TO_A_NODE_MAX {
-            return Err(NodeError::Busy);
-        }
-        held.count += 1;
-        held.by_user.entry(user.to_owned()).or_default().push(node);
-        Ok(Slot { shares: self.clone(), user: user.to_owned(), node })
-    }
-}
+        let tenant = tenant(user);
+        let to_node = node.map(|node| self.to_nodes.try_acquire(&format!("{node} {tenant}")).ok_or(NodeError::Busy));
+        let to_node = to_node.transpose()?;
+        let stream = self.streams.try_acquire(tenant.to_owned()).ok_or(NodeError::Busy)?;
 
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let mut held = self.shares.0.lock();
-        held.count -= 1;
-        if let Some(own) = held.by_user.get_mut(&self.user)
-            && let Some(at) = own.iter().position(|to| *to == self.node)
-        {
-            own.swap_remove(at);
-            if own.is_empty() {
-                held.by_user.remove(&self.user);
-            }
-        }
+        Ok(Slot { _stream: stream, _to_node: to_node })
     }
 }
 
@@ -92,7 +77,6 @@ mod tests {
         taken[0].truncate(380);
         assert_eq!((all("ann", one).len(), all("ann", other).len()), (4, 0));
         drop(taken);
-        let held = shares.0.lock();
-        assert_eq!((held.count, held.by_user.len()), (0, 0));
+        assert_eq!([all("ann", one).len(), all("ann", None).len()], [TO_A_NODE_MAX, STREAMS_MAX / 2]);
     }
 }

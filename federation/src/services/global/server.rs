@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use quorate_env::{Env, Scope};
+use quorate_env::{Env, FairPool, Scope};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
@@ -22,12 +22,13 @@ use crate::object;
 use crate::services::mirror::{Index, Mirror};
 use crate::services::probe::Prober;
 use crate::services::worker::{Queue, Worker};
-use crate::shares::Pool;
 use crate::watcher::Source;
 
 const MAX_QUERY_BYTES: usize = 4096;
 /// Connections beyond a client's share of these are closed at once.
 const MAX_CONNECTIONS: usize = 512;
+/// A lone host gets a quarter of the connections.
+const FREE_PER_HELD: usize = 3;
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// The pause after a socket has failed, as for lack of file descriptors.
 const SOCKET_RETRY: Duration = Duration::from_millis(100);
@@ -100,13 +101,13 @@ async fn serve_udp(socket: UdpSocket, table: Shared, env: Env) {
 }
 
 async fn serve_tcp(listener: TcpListener, table: Shared, env: Env, scope: Scope) {
-    let connections = Pool::new(MAX_CONNECTIONS);
+    let connections = FairPool::new(MAX_CONNECTIONS, FREE_PER_HELD);
     loop {
         let Ok((stream, client)) = listener.accept().await else {
             env.clock.sleep(SOCKET_RETRY).await;
             continue;
         };
-        let Some(permit) = connections.try_acquire(&host_of(client.ip())) else { continue };
+        let Some(permit) = connections.try_acquire(host_of(client.ip())) else { continue };
         let (table, env) = (Arc::clone(&table), env.clone());
         scope.spawn_until_cancelled("connection", async move {
             let served = serve_connection(stream, client.ip().to_canonical(), &table, &env);

@@ -11,13 +11,14 @@ use std::time::Duration;
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query};
 use hickory_proto::rr::RecordType;
 use parking_lot::Mutex;
+use quorate_env::fair_pool::{FairPool, Permit};
 use quorate_env::{Clock, Env};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::FREE_PER_HELD;
 use super::cache::{Cache, Freshness, Key, PROVISIONAL_TTL};
 use super::routes::{self, Routes};
-use super::slots::{Slot, Slots};
 use super::upstream::{MAX_RELAYED, Resolvers, Transport};
 use super::wire::{self, MAX_UDP_PAYLOAD};
 
@@ -33,7 +34,7 @@ pub(crate) struct Client {
 #[derive(Debug)]
 pub(super) struct Forwarder {
     shared: Arc<Shared>,
-    slots: Slots,
+    slots: FairPool<IpAddr>,
     /// Each holds a slot.
     tasks: Mutex<JoinSet<()>>,
 }
@@ -90,7 +91,7 @@ impl Forwarder {
     pub(super) fn new(routes: Routes, env: &Env) -> Self {
         let state = State { routes: Arc::new(routes), cache: Cache::default(), running: BTreeMap::new() };
         let shared = Shared { state: state.into(), resolvers: Resolvers::new(env.clone()), clock: env.clock.clone() };
-        Self { shared: Arc::new(shared), slots: Slots::new(MAX_RELAYED), tasks: Mutex::default() }
+        Self { shared: Arc::new(shared), slots: FairPool::new(MAX_RELAYED, FREE_PER_HELD), tasks: Mutex::default() }
     }
 
     pub(super) fn resolvers(&self) -> &Resolvers {
@@ -141,7 +142,7 @@ impl Forwarder {
             return cached;
         }
 
-        let Some(slot) = self.slots.acquire(client.address).map(Arc::new) else {
+        let Some(slot) = self.slots.try_acquire(client.address).map(Arc::new) else {
             tracing::debug!(client = %client.address, "the client has too many DNS queries outstanding");
             return cached;
         };
@@ -161,7 +162,7 @@ impl Forwarder {
         }
     }
 
-    fn join_or_start(&self, lookup: Lookup, slot: Arc<Slot>) -> Outcome {
+    fn join_or_start(&self, lookup: Lookup, slot: Arc<Permit<IpAddr>>) -> Outcome {
         let mut state = self.shared.state.lock();
         if let Some(outcome) = state.running.get(&lookup.id()).filter(|outcome| outcome.has_changed().is_ok()) {
             return outcome.clone();

@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use quorate_env::{Clock, Scope};
+use quorate_env::{Clock, FairPool, Scope};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
-use super::TCP_IDLE;
 use super::forwarder::Client;
 use super::handler::Responder;
-use super::slots::Slots;
 use super::upstream::{MAX_RELAYED, Transport, read_frame, write_frame};
+use super::{FREE_PER_HELD, TCP_IDLE};
 
 /// More than can wait for resolvers, so the rest always finish at once.
 const MAX_UDP_TASKS: usize = 2 * MAX_RELAYED;
@@ -75,7 +74,7 @@ async fn receive_udp(socket: UdpSocket, responder: Arc<Responder>, tasks: &mut J
 }
 
 pub(super) async fn serve_tcp(listener: TcpListener, responder: Arc<Responder>, clock: Clock) {
-    let slots = Slots::new(MAX_CONNECTIONS);
+    let slots = FairPool::new(MAX_CONNECTIONS, FREE_PER_HELD);
     let mut tasks = JoinSet::new();
 
     loop {
@@ -89,7 +88,7 @@ pub(super) async fn serve_tcp(listener: TcpListener, responder: Arc<Responder>, 
         };
 
         while tasks.try_join_next().is_some() {}
-        let Some(slot) = slots.acquire(peer.ip()) else { continue };
+        let Some(slot) = slots.try_acquire(peer.ip()) else { continue };
 
         let responder = Arc::clone(&responder);
         let clock = clock.clone();

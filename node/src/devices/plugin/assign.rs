@@ -102,7 +102,7 @@ impl Devices {
                 continue;
             }
             let allocation = async {
-                let alone = self.locks.lock(&resource).await;
+                let alone = self.locks.acquire(&resource).await;
                 (self.allocate(&uid, &resource, &needs, &held).await, alone)
             };
             // The write is not cancelled, or it could follow the release.

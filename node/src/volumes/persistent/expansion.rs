@@ -104,7 +104,7 @@ impl Persistent {
             (record.is_expandable && !record.refuses_expansion).then_some((record.id, expansion))
         };
         let Some((id, expansion)) = self.record(&at.key()).and_then(due) else { return };
-        let _alone = self.locks.lock(&id).await;
+        let _alone = self.locks.acquire(&id).await;
         let name = &at.volume.name;
         match self.try_expand(at, &mut bound, &expansion).await {
             Ok(()) => {

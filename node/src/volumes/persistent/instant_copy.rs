@@ -125,7 +125,7 @@ impl Persistent {
 
     /// Copies all these volumes in one pause of their pods. It may be cancelled at any point.
     pub(crate) async fn instant_copy(&self, volumes: &[VolumeId]) -> Result<InstantCopy, CopyError> {
-        let _only_copy = self.locks.lock(LOCK).await;
+        let _only_copy = self.locks.acquire(LOCK).await;
         self.check_present(volumes).await?;
         let names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
 
@@ -141,7 +141,7 @@ impl Persistent {
         // No further pod mounts the volumes, and none of them goes to the trash.
         let mut held = Vec::new();
         for name in &names {
-            held.push(self.locks.lock(name).await);
+            held.push(self.locks.acquire(name).await);
         }
         self.check_present(volumes).await?;
         let copy = self.finish(copier, &self.writers(|id| names.contains(id))).await?;
@@ -197,7 +197,7 @@ impl Persistent {
 
     /// Undoes what an agent that was killed during a copy has left, even if the process that thaws died with it.
     pub(super) async fn clean_up_copies(self: Arc<Self>) {
-        let _only_copy = self.locks.lock(LOCK).await;
+        let _only_copy = self.locks.acquire(LOCK).await;
         let freezers = self.cgroups().await.and_then(|cgroups| cgroups.freezers(&self.writers(|_| true)));
         freezers.iter().flatten().for_each(Freezer::thaw);
 

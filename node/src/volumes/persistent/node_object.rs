@@ -138,7 +138,7 @@ impl Persistent {
     }
 
     pub(super) async fn delete(&self, volume: &str) -> Result<(), PersistentError> {
-        let _alone = self.locks.lock(volume).await;
+        let _alone = self.locks.acquire(volume).await;
         self.check_unused(volume)?;
         if self.is_simulated {
             return Ok(());
@@ -150,7 +150,7 @@ impl Persistent {
     }
 
     async fn move_to_trash(&self, volume: &str, deletion: &Deletion) -> Result<(), PersistentError> {
-        let _alone = self.locks.lock(volume).await;
+        let _alone = self.locks.acquire(volume).await;
         self.check_unused(volume)?;
 
         let id = VolumeId { name: volume.to_owned(), generation: deletion.generation };
@@ -177,7 +177,7 @@ impl Persistent {
 
     /// Writes are serialised, so that an older list never overwrites a newer one.
     pub(super) async fn report_in_use(&self) -> Result<(), PersistentError> {
-        let _alone = self.locks.lock("status/volumesInUse").await;
+        let _alone = self.locks.acquire("status/volumesInUse").await;
         let node = if self.damaged.lock().is_empty() {
             Value::Null
         } else {

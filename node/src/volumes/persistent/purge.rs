@@ -99,7 +99,7 @@ impl Persistent {
 
     /// Does nothing unless the entry is still as `expected`. A failure is also reported by an event.
     async fn purge(&self, id: &VolumeId, expected: Option<TrashEntry>) -> Result<(), PersistentError> {
-        let _alone = self.locks.lock(&id.name).await;
+        let _alone = self.locks.acquire(&id.name).await;
 
         let own = id.clone();
         let purged = self.on_disk(&id.name, move |root| {

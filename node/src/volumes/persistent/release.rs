@@ -139,7 +139,7 @@ impl Persistent {
     async fn release(&self, key: &Key, is_released: bool) -> Result<(), PersistentError> {
         let current = || self.record(key).filter(|own| own.is_released == is_released);
         let Some(Record { id, .. }) = current() else { return Ok(()) };
-        let _alone = self.locks.lock(&id).await;
+        let _alone = self.locks.acquire(&id).await;
         let Some(record) = current() else { return Ok(()) };
         let Some(publication) = &record.csi else { return Ok(()) };
         self.call_unpublish(key, &record, publication).await?;
@@ -186,7 +186,7 @@ impl Persistent {
         if publication.is_unpublished && !mount_table::is_mounted(&record.path).await? {
             return Ok(());
         }
-        let _alone = self.locks.lock(&record.id).await;
+        let _alone = self.locks.acquire(&record.id).await;
         self.call_unpublish(key, &record, publication).await
     }
 

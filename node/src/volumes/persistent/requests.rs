@@ -105,7 +105,7 @@ impl Persistent {
 
     /// Moves the directory to the trash for good, if it is older than `generation`.
     async fn retire(&self, name: &str, claim: &str, generation: u64) -> Result<(), PersistentError> {
-        let _alone = self.locks.lock(name).await;
+        let _alone = self.locks.acquire(name).await;
         let current = VolumeId { name: name.to_owned(), generation };
         let Some(outdated) = self.on_disk(name, move |root| directories::older_than(root, &current)).await? else {
             return Ok(());
@@ -117,7 +117,7 @@ impl Persistent {
     }
 
     async fn fill(&self, name: &str, spec: &Spec) -> Result<Outcome, PersistentError> {
-        let alone = self.locks.lock(name).await;
+        let alone = self.locks.acquire(name).await;
         if self.provide(name, spec).await? {
             return Ok(Outcome::Done);
         }
@@ -134,7 +134,7 @@ impl Persistent {
             return self.install(id, copy.path(&source.name)).await.map(|()| Outcome::Done);
         }
 
-        let _only_restore = self.locks.lock(RESTORE_LOCK).await;
+        let _only_restore = self.locks.acquire(RESTORE_LOCK).await;
         let path = directories::path(&self.root, name);
         let scratch = self.scratch().await.map_err(|error| PersistentError::io(&path, error))?;
         let space = self.space();
@@ -161,7 +161,7 @@ impl Persistent {
 
     async fn install(&self, id: VolumeId, data: PathBuf) -> Result<(), PersistentError> {
         let name = id.name.clone();
-        let _alone = self.locks.lock(&name).await;
+        let _alone = self.locks.acquire(&name).await;
         let synced = data.clone();
         self.on_disk(&name, move |_| Ok(rustix::fs::syncfs(std::fs::File::open(synced)?)?)).await?;
 
