@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
 use quorate_api::kubeconfig::{Kubeconfig, Section};
+use quorate_net::tls::{ClientAuth, HTTP_2, Verify, client_config};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde::Deserialize;
@@ -111,23 +112,18 @@ fn tls(cluster: &ClusterEntry, user: &UserEntry, directory: &Path) -> Result<rus
     for certificate in CertificateDer::pem_slice_iter(&authority) {
         roots.add(certificate.context("certificate authority")?)?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
     let certificate = pem(user.client_certificate_data.as_ref(), user.client_certificate.as_ref(), directory)?;
     let key = pem(user.client_key_data.as_ref(), user.client_key.as_ref(), directory)?;
-    let mut config = match (certificate, key) {
+    let auth = match (certificate, key) {
         (Some(certificate), Some(key)) => {
             let chain =
                 CertificateDer::pem_slice_iter(&certificate).collect::<Result<_, _>>().context("certificate")?;
-            builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&key).context("client key")?)?
+            ClientAuth::Certificate(chain, PrivateKeyDer::from_pem_slice(&key).context("client key")?)
         }
-        (None, None) => builder.with_no_client_auth(),
+        (None, None) => ClientAuth::None,
         _ => bail!("the user has a client certificate without its key, or a key without its certificate"),
     };
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
+    Ok(client_config(Verify::Roots(roots), auth, &[HTTP_2])?)
 }
 
 /// What is embedded wins over the file, as in client-go.

@@ -13,6 +13,7 @@ use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_env::{Env, Scope};
+use quorate_net::Acceptor;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -51,14 +52,12 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn start(self, listener: TcpListener, env: &Env, scope: &Scope) {
-        let (server, clock, connections) = (Arc::new(self), env.clock.clone(), scope.part("connections"));
+        let (server, connections) = (Arc::new(self), scope.part("connections"));
+        let mut acceptor = Acceptor::new(listener, &env.clock, ACCEPT_PAUSE);
         let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         scope.spawn_lasting_until_cancelled("accept", async move {
-            while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-                let Ok((stream, _peer)) = listener.accept().await else {
-                    clock.sleep(ACCEPT_PAUSE).await;
-                    continue;
-                };
+            loop {
+                let ((stream, _peer), slot) = acceptor.accept_within(&slots).await;
                 let server = Arc::clone(&server);
                 connections.spawn_until_cancelled("connection", async move {
                     server.serve(stream).await;

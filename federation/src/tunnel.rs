@@ -17,6 +17,7 @@ use hyper::client::conn::http2::SendRequest;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioTimer;
 use quorate_env::Scope;
+use quorate_net::Executor;
 
 use crate::relay;
 use crate::routes::{self, Body, BoxError};
@@ -31,20 +32,9 @@ const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Large enough that streams whose readers stall cannot block the others.
 const CONNECTION_WINDOW_BYTES: u32 = STREAMS_MAX * STREAM_WINDOW_BYTES;
 
-/// Runs a tunnel's tasks in its scope, so that cancelling the scope closes the tunnel.
-#[derive(Clone)]
-struct Tasks(Scope);
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        let task: BoxFuture<'static, ()> = Box::pin(task);
-        self.0.spawn_until_cancelled("tunnel", task);
-    }
-}
-
 /// The hub's end: a client of the member. `scope` is cancelled when the tunnel breaks.
 pub(crate) async fn client(connection: Upgraded, scope: &Scope) -> hyper::Result<kube::Client> {
-    let (sender, driver) = hyper::client::conn::http2::Builder::new(Tasks(scope.clone()))
+    let (sender, driver) = hyper::client::conn::http2::Builder::new(Executor::new(scope, "tunnel"))
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
@@ -83,7 +73,7 @@ fn send(
 pub(crate) async fn serve(connection: Upgraded, member: kube::Client, scope: &Scope) -> hyper::Result<()> {
     let tasks = scope.clone();
     let service = hyper::service::service_fn(move |request| handle(member.clone(), request, tasks.clone()));
-    hyper::server::conn::http2::Builder::new(Tasks(scope.clone()))
+    hyper::server::conn::http2::Builder::new(Executor::new(scope, "tunnel"))
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)

@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
+use quorate_net::Acceptor;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
@@ -161,18 +162,13 @@ async fn accept(listener: TcpListener, handle: Handle, most: usize) {
     let places = Arc::new(Semaphore::new(most));
     // One that fails is its client's trouble.
     let connections = handle.scope.part("connections");
+    let mut acceptor = Acceptor::new(listener, &handle.env.clock, ACCEPT_PAUSE)
+        .on_error(|error| tracing::warn!(%error, "the balancer cannot accept a connection"));
+
     loop {
-        let accepted = tokio::select! {
+        let (client, _) = tokio::select! {
             () = handle.scope.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let client = match accepted {
-            Ok((client, _)) => client,
-            Err(error) => {
-                tracing::warn!(%error, "the balancer cannot accept a connection");
-                handle.env.clock.sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
+            accepted = acceptor.accept() => accepted,
         };
         let Ok(place) = places.clone().try_acquire_owned() else {
             tracing::warn!(most, "the balancer has no capacity for another connection");

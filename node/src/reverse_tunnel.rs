@@ -20,6 +20,7 @@ use kube::ResourceExt;
 use kube::api::{Api, Patch, PatchParams};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope};
+use quorate_net::Executor;
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -55,15 +56,6 @@ pub struct ReverseTunnel {
     membership: Membership,
     pool: Arc<Mutex<Pool>>,
     is_forced: Option<bool>,
-}
-
-#[derive(Clone)]
-struct Tasks(Scope);
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        self.0.spawn_until_cancelled("stream", task);
-    }
 }
 
 impl ReverseTunnel {
@@ -184,7 +176,7 @@ async fn serve(
 ) -> hyper::Result<()> {
     let streams = scope.clone();
     let service = hyper::service::service_fn(move |request| forward(request, server, streams.clone()));
-    let connection = hyper::server::conn::http2::Builder::new(Tasks(scope.clone()))
+    let connection = hyper::server::conn::http2::Builder::new(Executor::new(scope, "stream"))
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)

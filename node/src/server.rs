@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use k8s_openapi::List;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::{Env, Scope};
+use quorate_net::Acceptor;
 use rustls::pki_types::CertificateDer;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
@@ -175,16 +176,11 @@ pub(crate) fn serve(node: Node, sources: Sources, listener: Listener) {
     let router = router(node.clone(), Arc::clone(&gate))
         .layer(axum::Extension(Arc::new(summaries)))
         .layer(axum::Extension(Arc::new(sources)));
+    let mut incoming = Acceptor::new(listener, &node.env.clock, ACCEPT_PAUSE)
+        .on_error(|error| tracing::debug!(%error, "connection not accepted"));
     scope.spawn_lasting_until_cancelled("server", async move {
         loop {
-            let (stream, peer) = match listener.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::debug!(%error, "connection not accepted");
-                    node.env.clock.sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
+            let (stream, peer) = incoming.accept().await;
             let Some(place) = places.take().await else { return };
             let router = router.clone().layer(axum::Extension(Arc::clone(&place)));
             let node = node.clone();

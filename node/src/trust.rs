@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use quorate_net::tls::{self, ClientAuth, Verify};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
@@ -22,14 +23,8 @@ pub(crate) enum Trust {
 
 /// Names no protocol above TLS: what a container serves may not know of such names.
 pub(crate) fn client_config(trust: Trust) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(ring::default_provider());
-    let verifier = Arc::new(Verifier { trust, provider: provider.clone() });
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_no_client_auth();
-    Ok(config)
+    let verifier = Arc::new(Verifier { trust, provider: Arc::new(ring::default_provider()) });
+    tls::client_config(Verify::Custom(verifier), ClientAuth::None, &[])
 }
 
 /// The one verifier of the node: whatever the trust, the server must hold the key of the certificate it shows.

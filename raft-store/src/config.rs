@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_net::peer::PeerTls;
+
 use crate::backup::{Archive, Schedule};
-use crate::cluster::peer::PeerTls;
 use crate::cluster::peer::link::Network;
 use crate::disk::{Disk, SimulatedDisk};
 use crate::error::OpenError;

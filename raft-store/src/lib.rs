@@ -92,7 +92,7 @@ pub use cluster::membership::MemberError;
 pub use cluster::membership::zones::{NO_ZONE, zone_warning};
 pub use cluster::peer::link::Network;
 pub use cluster::peer::simulated::PartialFault;
-pub use cluster::peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
+pub use cluster::peer::{LinkFaults, SimulatedNetwork, Tally};
 pub use config::Config;
 pub use disk::directory::expect_no_etcd_data;
 pub use disk::{Disk, SimulatedDisk};

@@ -11,8 +11,9 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
 use quorate_env::Clock;
+use quorate_net::peer::{PeerIdentity, PeerTls};
 use quorate_raft_store::etcd::{MAX_REQUEST_BYTES, Options, stored_key};
-use quorate_raft_store::{Config, MAX_TXN_OPS, NO_ZONE, PeerIdentity, PeerTls, Timers};
+use quorate_raft_store::{Config, MAX_TXN_OPS, NO_ZONE, Timers};
 use quorate_raft_store_server::tls_files::{Followed, Named};
 use quorate_raft_store_server::{ClientTls, Url};
 

@@ -26,8 +26,24 @@ const LAYERS: [&str; 8] = [
     "quorate-apiserver",
 ];
 /// The exceptions: the first may not depend on the second.
-const INDEPENDENT_LAYERS: [(&str, &str); 2] =
-    [("quorate-apiserver-pki", "quorate-apiserver-storage"), ("quorate-apiserver-registry", "quorate-apiserver-auth")];
+const INDEPENDENT_LAYERS: [(&str, &str); 3] = [
+    ("quorate-apiserver-pki", "quorate-raft-store"),
+    ("quorate-apiserver-pki", "quorate-apiserver-storage"),
+    ("quorate-apiserver-registry", "quorate-apiserver-auth"),
+];
+/// Beside the layers, these accept connections or build TLS clients.
+const NET_USERS: [&str; 10] = [
+    "quorate-raft-store",
+    "quorate-raft-store-server",
+    "quorate-backup",
+    "quorate-node",
+    "quorate-node-network",
+    "quorate-federation",
+    "quorate-console",
+    "quorate-operations",
+    "quorate-scenario",
+    "quorate",
+];
 /// Holds no code: it only pins the features of the dependencies.
 const FEATURES: &str = "quorate-features";
 
@@ -45,6 +61,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let leaf = ["quorate-api", "quorate-env", "quorate-reflector"];
     let mut edges = BTreeMap::from([
         ("quorate-env", BTreeSet::new()),
+        ("quorate-net", BTreeSet::from(["quorate-env"])),
         ("quorate-api", BTreeSet::new()),
         ("quorate-reflector", BTreeSet::from(["quorate-api", "quorate-env"])),
         (FEATURES, BTreeSet::new()),
@@ -129,6 +146,9 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     for layer in LAYERS {
         edges.insert(layer, below.clone());
         below.insert(layer);
+    }
+    for user in NET_USERS.into_iter().chain(LAYERS) {
+        edges.get_mut(user).unwrap().insert("quorate-net");
     }
     for (layer, other) in INDEPENDENT_LAYERS {
         edges.get_mut(layer).unwrap().remove(other);

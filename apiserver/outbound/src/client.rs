@@ -13,7 +13,8 @@ use hyper_util::client::legacy;
 use hyper_util::rt::TokioTimer;
 use quorate_api::quote::quote;
 use quorate_api::status::{Reason, Status};
-use quorate_env::{Clock, Scope};
+use quorate_env::Clock;
+use quorate_net::Executor;
 use rustls_pki_types::ServerName;
 
 use super::dial::{Dialer, Route};
@@ -60,16 +61,6 @@ pub struct Reply {
     pub body: Bytes,
 }
 
-/// Gives the pool's tasks an owner.
-#[derive(Clone)]
-struct Owner(Scope);
-
-impl hyper::rt::Executor<BoxFuture<'static, ()>> for Owner {
-    fn execute(&self, task: BoxFuture<'static, ()>) {
-        self.0.spawn_until_cancelled("connection", task);
-    }
-}
-
 impl Client {
     pub fn new(outbound: &Outbound, target: Target) -> Result<Self, ConfigError> {
         let Target { url, service, server_name, believed, shown, token, http2 } = target;
@@ -88,7 +79,7 @@ impl Client {
         };
         let route =
             Route { outbound: outbound.clone(), host, port: uri.port_u16().unwrap_or(usual_port), service, tls };
-        let pool = legacy::Client::builder(Owner(outbound.scope.clone()))
+        let pool = legacy::Client::builder(Executor::new(&outbound.scope, "connection"))
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_LIMIT)

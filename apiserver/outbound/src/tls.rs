@@ -12,13 +12,14 @@ use quorate_apiserver_pki::holds_the_key;
 use quorate_apiserver_pki::renew::Renewed;
 use quorate_apiserver_pki::x509::address_of;
 use quorate_env::Clock;
+use quorate_net::tls::{ClientAuth, HTTP_1, HTTP_2, Verify, client_config};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::crypto::ring::default_provider;
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use serde_json::Value;
@@ -223,16 +224,12 @@ pub(super) fn connector(
     clock: Clock,
 ) -> Result<TlsConnector, ConfigError> {
     shown.current()?;
-    let provider = Arc::new(default_provider());
-    let verifier = Verifier { believed, clock, algorithms: provider.signature_verification_algorithms };
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| ConfigError::Tls(error.to_string()))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(Arc::new(shown));
+    let verifier = Verifier { believed, clock, algorithms: default_provider().signature_verification_algorithms };
+    let protocols: &[&[u8]] = if http2 { &[HTTP_2, HTTP_1] } else { &[HTTP_1] };
+    let mut config =
+        client_config(Verify::Custom(Arc::new(verifier)), ClientAuth::Resolver(Arc::new(shown)), protocols)
+            .map_err(|error| ConfigError::Tls(error.to_string()))?;
     // A resumed session would go on with the certificates that it began with.
     config.resumption = Resumption::disabled();
-    config.alpn_protocols = http2.then(|| b"h2".to_vec()).into_iter().chain([b"http/1.1".to_vec()]).collect();
     Ok(TlsConnector::from(Arc::new(config)))
 }

@@ -61,7 +61,7 @@ pub(super) fn waiting_key(dir: &Path, file: &str) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft_store::PeerIdentity;
+    use quorate_net::peer::PeerIdentity;
 
     use super::*;
     use crate::{Pki, Purpose, Subject};

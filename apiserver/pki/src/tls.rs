@@ -4,7 +4,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use quorate_raft_store::{PeerIdentity, PeerTls};
+use quorate_net::peer::{PeerIdentity, PeerTls};
+use quorate_net::tls::{ClientAuth, HTTP_1, Verify, client_config};
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -89,14 +90,7 @@ pub fn any_client() -> Arc<dyn ClientCertVerifier> {
 /// For those who have no authority's certificate at hand, and send nothing secret: to look whether a member is well, or to
 /// reach a workload.
 pub fn unverified_client() -> Result<ClientConfig, PkiError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Arc::new(Possession::new(&provider, Vec::new()));
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| PkiError::Tls { reason: error.to_string() })?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
+    let verifier = Arc::new(Possession::new(&rustls::crypto::ring::default_provider(), Vec::new()));
+    client_config(Verify::Custom(verifier), ClientAuth::None, &[HTTP_1])
+        .map_err(|error| PkiError::Tls { reason: error.to_string() })
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use quorate_apiserver_pki::Pki;
 use quorate_env::{Env, Scope};
+use quorate_net::peer::PeerTls;
 use quorate_raft_store::{
-    Compare, Config, Consistency, Disk, Numbering, Op, Outcome, PeerTls, SimulatedDisk, Store, Transaction,
+    Compare, Config, Consistency, Disk, Numbering, Op, Outcome, SimulatedDisk, Store, Transaction,
 };
 
 const NAMES: [&str; 2] = ["m1", "m2"];

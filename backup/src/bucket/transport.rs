@@ -1,11 +1,10 @@
 //! Gives the S3 library our HTTP client and our cryptography, so that the binary has one of each.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use http_body_util::{BodyExt, Limited};
-use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
@@ -14,8 +13,9 @@ use object_store::client::{
     HttpRequest, HttpRequestBody, HttpResponse, HttpService, Signer, SigningAlgorithm,
 };
 use quorate_env::Clock;
+use quorate_net::tls::{ClientAuth, Verify, client_config, system_client_config};
 use ring::{digest, hmac};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
@@ -39,19 +39,18 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(connection: &Connection, clock: Clock) -> anyhow::Result<Self> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let trusting = |roots| client_config(Verify::Roots(roots), ClientAuth::None, &[]);
         let tls = match &connection.ca_pem {
-            Some(pem) => tls.with_root_certificates(roots(pem).context("--s3-ca-file")?),
+            Some(pem) => trusting(roots(pem).context("--s3-ca-file")?)?,
             None if connection.is_tls() => {
-                tls.with_native_roots().context("this machine has no CAs; install them, or pass --s3-ca-file")?
+                system_client_config().context("this machine has no CAs; install them, or pass --s3-ca-file")?
             }
-            None => tls.with_root_certificates(RootCertStore::empty()),
+            None => trusting(RootCertStore::empty())?,
         };
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
         let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
         Ok(Self {
             client: Client::builder(TokioExecutor::new()).build(connector),

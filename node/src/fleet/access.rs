@@ -9,10 +9,11 @@ use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateS
 use kube::api::{Api, DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope};
+use quorate_net::tls::{ClientAuth, HTTP_2, Verify, client_config};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::watch;
 use tower::BoxError;
 
@@ -77,14 +78,11 @@ pub(super) async fn connect(
     };
     let mut trusted = RootCertStore::empty();
     roots.iter().try_for_each(|root| trusted.add(CertificateDer::from_slice(root)))?;
-    let mut tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(trusted)
-        .with_client_auth_cert(
-            CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?,
-            PrivateKeyDer::try_from(key.serialize_der())?,
-        )?;
-    tls.alpn_protocols = vec![b"h2".to_vec()];
+    let auth = ClientAuth::Certificate(
+        CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?,
+        PrivateKeyDer::try_from(key.serialize_der())?,
+    );
+    let tls = client_config(Verify::Roots(trusted), auth, &[HTTP_2])?;
     let host = match servers {
         [only] => only.rsplit_once(':').map_or(only.as_str(), |(host, _)| host).trim_matches(['[', ']']),
         _ => MEMBERS_NAME,

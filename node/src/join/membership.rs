@@ -14,6 +14,7 @@ use kube::config::{
 use parking_lot::{Mutex, RwLock};
 use quorate_env::durable::{self, Access};
 use quorate_env::{Env, Random, Scope, blocking};
+use quorate_net::tls::{ClientAuth, HTTP_1, Verify, client_config};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -133,14 +134,8 @@ impl Record {
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| failed(&error))?;
         let key = PrivateKeyDer::from_pem_slice(self.client_key.as_bytes()).map_err(|error| failed(&error))?;
-        let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| failed(&error))?
-            .with_root_certificates(self.roots()?)
-            .with_client_auth_cert(certificates, key)
-            .map_err(|error| failed(&error))?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(config)
+        client_config(Verify::Roots(self.roots()?), ClientAuth::Certificate(certificates, key), &[HTTP_1])
+            .map_err(|error| failed(&error))
     }
 
     fn uplink_config(&self) -> Result<Arc<ClientConfig>, JoinError> {
@@ -151,13 +146,8 @@ impl Record {
 
     /// To look whether members are well, as nobody in particular.
     fn probe_config(&self) -> Result<ClientConfig, JoinError> {
-        let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| JoinError::Client(error.to_string()))?
-            .with_root_certificates(self.roots()?)
-            .with_no_client_auth();
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(config)
+        client_config(Verify::Roots(self.roots()?), ClientAuth::None, &[HTTP_1])
+            .map_err(|error| JoinError::Client(error.to_string()))
     }
 
     /// The node's kubeconfig for the API at `address`, which is the loopback balancer's.

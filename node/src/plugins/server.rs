@@ -11,8 +11,8 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use quorate_env::{Clock, blocking};
+use quorate_net::Acceptor;
 use tokio::net::UnixListener;
-use tokio_stream::wrappers::UnixListenerStream;
 
 use super::authority;
 use crate::kubelet_paths::SOCKET_NAME;
@@ -48,12 +48,11 @@ where
     S: Clone + Send + 'static,
     S::Future: Send + 'static,
 {
-    let connections = UnixListenerStream::new(listener).for_each_concurrent(CONNECTIONS_MAX, move |accepted| {
-        let (service, clock) = (TowerToHyperService::new(service.clone()), clock.clone());
+    let incoming = Acceptor::new(listener, &clock, ACCEPT_PAUSE).into_stream();
+    let connections = incoming.for_each_concurrent(CONNECTIONS_MAX, move |stream| {
+        let service = TowerToHyperService::new(service.clone());
         async move {
-            let Ok((read, write)) = accepted.map(tokio::net::UnixStream::into_split) else {
-                return clock.sleep(ACCEPT_PAUSE).await;
-            };
+            let (read, write) = stream.into_split();
             let stream = TokioIo::new(tokio::io::join(authority::replaced(read), write));
             if let Err(error) = http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service).await {
                 tracing::debug!(%error, "a plugin's connection failed");

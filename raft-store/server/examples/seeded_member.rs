@@ -9,8 +9,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use quorate_env::{Env, Scope};
+use quorate_net::peer::PeerIdentity;
 use quorate_raft_store::etcd::{Etcd, Options};
-use quorate_raft_store::{Config, PeerIdentity, Store, bugs};
+use quorate_raft_store::{Config, Store, bugs};
 use quorate_raft_store_server::{ClientTls, Listening, StatusRoute, Url, full_front, serve};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use quorate_env::unauthenticated::{Ticket, Unauthenticated};
 use quorate_env::{Clock, FairPool, Scope, blocking};
+use quorate_net::Acceptor;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -163,6 +164,8 @@ async fn accept(listening: Listening, front: Front, unauthenticated: Unauthentic
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let clients = scope.part("clients");
     let shares = FairPool::unbounded();
+    let mut acceptor = Acceptor::new(listening.listener, &clock, ACCEPT_PAUSE)
+        .on_error(|error| tracing::warn!(%error, "accepting a connection failed"));
     let mut logged = None;
     loop {
         if slots.available_permits() <= RESERVED_CONNECTIONS
@@ -177,34 +180,27 @@ async fn accept(listening: Listening, front: Front, unauthenticated: Unauthentic
         let next = async {
             let slot = Arc::clone(&slots).acquire_owned().await;
             unauthenticated.ready().await;
-            (slot, listening.listener.accept().await)
+            (slot, acceptor.accept().await)
         };
-        let (Ok(slot), accepted) = (tokio::select! {
+        let (Ok(slot), (stream, address)) = (tokio::select! {
             next = next => next,
             () = scope.cancelled() => return,
         }) else {
             return;
         };
-        match accepted {
-            Ok((stream, address)) => {
-                let limit = if slots.available_permits() < RESERVED_CONNECTIONS { FEW_CONNECTIONS } else { usize::MAX };
-                let Some(share) = shares.try_acquire_up_to(address.ip(), limit) else { continue };
 
-                let (front, clock, inner) = (front.clone(), clock.clone(), clients.clone());
-                let tls = listening.tls.clone();
-                let client = Client { address, ticket: unauthenticated.admit(0) };
-                let evicted = client.ticket.evicted().clone();
-                clients.spawn("client", async move {
-                    evicted.run_until_cancelled(Box::pin(connection(stream, tls, client, front, clock, inner))).await;
-                    drop(share);
-                    drop(slot);
-                });
-            }
-            Err(error) => {
-                tracing::warn!(%error, "accepting a connection failed");
-                clock.sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let limit = if slots.available_permits() < RESERVED_CONNECTIONS { FEW_CONNECTIONS } else { usize::MAX };
+        let Some(share) = shares.try_acquire_up_to(address.ip(), limit) else { continue };
+
+        let (front, clock, inner) = (front.clone(), clock.clone(), clients.clone());
+        let tls = listening.tls.clone();
+        let client = Client { address, ticket: unauthenticated.admit(0) };
+        let evicted = client.ticket.evicted().clone();
+        clients.spawn("client", async move {
+            evicted.run_until_cancelled(Box::pin(connection(stream, tls, client, front, clock, inner))).await;
+            drop(share);
+            drop(slot);
+        });
     }
 }
 

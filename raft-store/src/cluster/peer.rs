@@ -12,6 +12,5 @@ pub(crate) mod simulated;
 pub(crate) mod tls;
 
 pub use simulated::{LinkFaults, SimulatedNetwork, Tally};
-pub use tls::{PeerIdentity, PeerIdentityError, PeerTls};
 
 pub(crate) use crate::proto::peer as proto;

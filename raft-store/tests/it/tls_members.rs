@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use quorate_env::{Clock, Env, Scope};
-use quorate_raft_store::{Config, OpenError, PeerIdentity, PeerIdentityError, PeerTls, Store};
+use quorate_net::peer::{PeerIdentity, PeerIdentityError, PeerTls};
+use quorate_raft_store::{Config, OpenError, Store};
 
 static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
 

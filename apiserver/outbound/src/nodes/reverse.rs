@@ -23,7 +23,8 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use quorate_apiserver_pki::{Pki, PkiError};
-use quorate_env::{Clock, Scope};
+use quorate_env::Clock;
+use quorate_net::Executor;
 
 use super::{Endpoint, NodeError, Nodes, SWITCH_LIMIT, Transport, Trust, Wire};
 use crate::Outbound;
@@ -49,15 +50,6 @@ const ROUTES_TIMEOUT: Duration = Duration::from_secs(9);
 /// The newest tunnel of each node that has one to this member.
 pub(super) type Tunnels = Arc<Mutex<BTreeMap<String, Arc<SendRequest<Empty<Bytes>>>>>>;
 
-#[derive(Clone)]
-struct Tasks(Scope);
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        self.0.spawn_until_cancelled("reverse-tunnel", task);
-    }
-}
-
 impl Nodes {
     /// Also uses the tunnels that other members hold.
     pub fn with_peers(self, outbound: &Outbound, pki: Option<&Arc<Pki>>) -> Result<Self, PkiError> {
@@ -77,7 +69,7 @@ impl Nodes {
     async fn hold(&self, node: &str, connection: OnUpgrade, interrupted: BoxFuture<'_, ()>) -> Result<(), BoxError> {
         let connection = self.env.clock.timeout(SWITCH_LIMIT, connection).await??;
         let scope = self.scope.child("reverse-tunnel");
-        let (sender, driver) = Builder::new(Tasks(scope.clone()))
+        let (sender, driver) = Builder::new(Executor::new(&scope, "reverse-tunnel"))
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_apiserver_pki::possession::Possession;
 use quorate_apiserver_pki::renew::Renewed;
 use quorate_apiserver_pki::{Pki, PkiError};
+use quorate_net::tls::{ClientAuth, HTTP_1, Verify, client_config};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -44,17 +45,12 @@ impl Configs {
         let anybody = Arc::new(Possession::new(&provider, Vec::new()));
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pki.cluster().trusted().iter().cloned());
-        let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
+        let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
         let any_name = Arc::new(AnyName(chain.map_err(|error| tls(error.to_string()))?));
-        let mut verified = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| tls(error.to_string()))?
-            .dangerous()
-            .with_custom_certificate_verifier(any_name)
-            .with_client_auth_cert(vec![certificate], key)
-            .map_err(|error| tls(error.to_string()))?;
+        let auth = ClientAuth::Certificate(vec![certificate], key);
         // Streams take over the connection, which only version 1.1 allows.
-        verified.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let verified =
+            client_config(Verify::Custom(any_name), auth, &[HTTP_1]).map_err(|error| tls(error.to_string()))?;
         let mut unverified = verified.clone();
         unverified.dangerous().set_certificate_verifier(anybody);
         Ok(Self { verified: Arc::new(verified), unverified: Arc::new(unverified) })

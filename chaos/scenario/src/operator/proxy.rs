@@ -21,6 +21,7 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use quorate_api::codec::protobuf;
 use quorate_env::{Clock, Scope};
+use quorate_net::Acceptor;
 use quorate_reflector::client::text;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
@@ -91,12 +92,9 @@ impl Proxy {
 
     async fn accept(self: Arc<Self>, listener: TcpListener, tls: TlsAcceptor) {
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-            let Ok((stream, _)) = listener.accept().await else {
-                Clock::real().sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-
+        let mut acceptor = Acceptor::new(listener, &Clock::real(), ACCEPT_BACKOFF);
+        loop {
+            let ((stream, _), slot) = acceptor.accept_within(&slots).await;
             let connection = Arc::clone(&self).serve(stream, tls.clone());
             self.scope.spawn_until_cancelled("connection", async move {
                 let _seen_by_the_operator = connection.await;

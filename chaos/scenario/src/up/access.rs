@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_env::{Clock, Scope};
+use quorate_net::Acceptor;
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -105,13 +106,10 @@ impl Drop for Access {
 
 async fn accept(listener: tokio::net::TcpListener, members: Arc<[Member]>, scope: Scope) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut acceptor = Acceptor::new(listener, &Clock::real(), ACCEPT_PAUSE);
 
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        let Ok((client, _)) = listener.accept().await else {
-            Clock::real().sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-
+    loop {
+        let ((client, _), permit) = acceptor.accept_within(&permits).await;
         let members = Arc::clone(&members);
         scope.spawn("connection", async move {
             let _client_sees_the_end = forward(client, &members).await;

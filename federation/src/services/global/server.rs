@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_env::{Env, FairPool, Scope};
+use quorate_net::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
@@ -102,11 +103,9 @@ async fn serve_udp(socket: UdpSocket, table: Shared, env: Env) {
 
 async fn serve_tcp(listener: TcpListener, table: Shared, env: Env, scope: Scope) {
     let connections = FairPool::new(MAX_CONNECTIONS, FREE_PER_HELD);
+    let mut acceptor = Acceptor::new(listener, &env.clock, SOCKET_RETRY);
     loop {
-        let Ok((stream, client)) = listener.accept().await else {
-            env.clock.sleep(SOCKET_RETRY).await;
-            continue;
-        };
+        let (stream, client) = acceptor.accept().await;
         let Some(permit) = connections.try_acquire(host_of(client.ip())) else { continue };
         let (table, env) = (Arc::clone(&table), env.clone());
         scope.spawn_until_cancelled("connection", async move {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use quorate_env::{Clock, FairPool, Scope};
+use quorate_net::Acceptor;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
@@ -76,17 +77,11 @@ async fn receive_udp(socket: UdpSocket, responder: Arc<Responder>, tasks: &mut J
 pub(super) async fn serve_tcp(listener: TcpListener, responder: Arc<Responder>, clock: Clock) {
     let slots = FairPool::new(MAX_CONNECTIONS, FREE_PER_HELD);
     let mut tasks = JoinSet::new();
+    let mut acceptor = Acceptor::new(listener, &clock, PAUSE_AFTER_ERROR)
+        .on_error(|error| tracing::debug!(%error, "cannot accept a DNS connection"));
 
     loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::debug!(%error, "cannot accept a DNS connection");
-                clock.sleep(PAUSE_AFTER_ERROR).await;
-                continue;
-            }
-        };
-
+        let (stream, peer) = acceptor.accept().await;
         while tasks.try_join_next().is_some() {}
         let Some(slot) = slots.try_acquire(peer.ip()) else { continue };
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::{Clock, Scope};
+use quorate_net::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
@@ -49,25 +50,19 @@ pub async fn serve(listener: UnixListener, pods: Arc<PodNetwork>, clock: Clock, 
     let places = Arc::new(Semaphore::new(MAX_CONCURRENT_CALLS));
     // A call that fails is its caller's trouble.
     let calls = scope.part("calls");
+    let mut acceptor = Acceptor::new(listener, &clock, ACCEPT_PAUSE)
+        .on_error(|error| tracing::warn!(%error, "cannot accept a CNI call"));
+
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return };
-        let stream = tokio::select! {
+        let (stream, place) = tokio::select! {
             () = scope.cancelled() => return,
-            accepted = listener.accept() => accepted,
+            accepted = acceptor.accept_within(&places) => accepted,
         };
-        match stream {
-            Ok((stream, _)) => {
-                let (pods, clock) = (pods.clone(), clock.clone());
-                calls.spawn("call", async move {
-                    answer(stream, &pods, &clock).await;
-                    drop(place);
-                });
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a CNI call");
-                clock.sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let (pods, clock) = (pods.clone(), clock.clone());
+        calls.spawn("call", async move {
+            answer(stream, &pods, &clock).await;
+            drop(place);
+        });
     }
 }
 

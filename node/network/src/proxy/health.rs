@@ -16,6 +16,7 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
 use quorate_env::{Clock, Env, Scope};
+use quorate_net::Acceptor;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -136,17 +137,14 @@ impl HealthChecks {
 }
 
 async fn serve(address: SocketAddr, respond: Responder, clock: Clock) {
-    let listener = bind(address, &clock).await;
+    let mut acceptor = Acceptor::new(bind(address, &clock).await, &clock, RETRY)
+        .on_error(move |error| tracing::warn!(%address, %error, "cannot accept a health check"));
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                Ok((stream, _)) => connections.push(clock.timeout(CONNECTION_DEADLINE, answer(stream, respond.clone()))),
-                Err(error) => {
-                    tracing::warn!(%address, %error, "cannot accept a health check");
-                    clock.sleep(RETRY).await;
-                }
-            },
+            (stream, _) = acceptor.accept(), if connections.len() < MAX_CONNECTIONS => {
+                connections.push(clock.timeout(CONNECTION_DEADLINE, answer(stream, respond.clone())));
+            }
             Some(_ended) = connections.next() => {}
         }
     }

@@ -49,9 +49,9 @@ impl Binary {
 }
 
 async fn download(url: &str, env: &Env) -> anyhow::Result<Vec<u8>> {
-    let tls = hyper_rustls::HttpsConnectorBuilder::new()
-        .with_provider_and_native_roots(rustls::crypto::ring::default_provider());
-    let connector = tls.context("the system's CA certificates")?.https_or_http().enable_http1().build();
+    let tls = quorate_net::tls::system_client_config().context("the system's CA certificates")?;
+    let connector =
+        hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
     let (client, mut url) =
         (Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(connector), Url::parse(url)?);
     for _ in 0..REDIRECTS_MAX {

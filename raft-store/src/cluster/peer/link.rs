@@ -13,6 +13,7 @@ use futures::{Stream, StreamExt, TryFutureExt};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_env::Clock;
+use quorate_net::peer::PeerTls;
 use tokio::sync::broadcast;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
@@ -21,7 +22,7 @@ use super::dial::{self, Resolved, Watched};
 use super::proto;
 use super::proto::peer_client::PeerClient;
 use super::simulated::{SimulatedNetwork, Trip};
-use super::tls::{self, PeerTls};
+use super::tls;
 use crate::raft::timing::Timing;
 
 /// Requests between members are at most so large: a replication batch and one transaction above its bound.

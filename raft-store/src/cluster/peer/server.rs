@@ -7,16 +7,17 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::{BoxStream, select_all};
 use quorate_env::Clock;
+use quorate_net::Acceptor;
+use quorate_net::peer::PeerTls;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::link::{MAX_ANSWER_BYTES, MAX_MESSAGE_BYTES, WINDOW_BYTES};
 use super::proto;
 use super::proto::peer_server::{Peer, PeerServer};
 use super::service::PeerService;
-use super::tls::{self, PeerTls};
+use super::tls;
 use crate::error::OpenError;
 
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -56,10 +57,8 @@ pub(crate) async fn serve(
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .add_service(service);
-    let incoming = select_all(listening.listeners.into_iter().map(incoming));
-    let pacing = clock.clone();
-    let incoming =
-        incoming.filter_map(move |accepted| skip_failure(accepted, pacing.clone())).map(Ok::<_, std::io::Error>);
+    let incoming = select_all(listening.listeners.into_iter().map(|listener| incoming(listener, &clock)));
+    let incoming = incoming.map(Ok::<_, std::io::Error>);
     let served = match listening.tls {
         Some(tls) => server.serve_with_incoming_shutdown(tls::accepted(incoming, tls, clock), stop).await,
         None => server.serve_with_incoming_shutdown(incoming, stop).await,
@@ -67,15 +66,6 @@ pub(crate) async fn serve(
     if let Err(error) = served {
         tracing::error!(error = chain(&error), "the peer server exited");
     }
-}
-
-/// Without free file descriptors, `accept` fails at once and for as long as they lack, which would occupy the Raft thread.
-async fn skip_failure(accepted: std::io::Result<TcpStream>, clock: Clock) -> Option<TcpStream> {
-    if let Err(error) = &accepted {
-        tracing::debug!(%error, "cannot accept a member's connection");
-        clock.sleep(ACCEPT_RETRY).await;
-    }
-    accepted.ok()
 }
 
 /// Every link of an error's chain: the outer text alone often names no cause.
@@ -91,8 +81,15 @@ fn chain(error: &dyn std::error::Error) -> String {
 
 /// An answer must not wait for the other side to acknowledge the one before. The server's own setting of this holds
 /// only for listeners that it binds.
-fn incoming(listener: TcpListener) -> TcpIncoming {
-    TcpIncoming::from(listener).with_nodelay(Some(true))
+fn incoming(listener: TcpListener, clock: &Clock) -> BoxStream<'static, TcpStream> {
+    let acceptor = Acceptor::new(listener, clock, ACCEPT_RETRY)
+        .on_error(|error| tracing::debug!(%error, "cannot accept a member's connection"));
+    let without_delay = |(stream, _): (TcpStream, SocketAddr)| {
+        drop(stream.set_nodelay(true));
+        stream
+    };
+
+    acceptor.into_stream().map(without_delay).boxed()
 }
 
 struct Grpc(Arc<PeerService>);
@@ -207,9 +204,9 @@ mod tests {
     async fn answers_do_not_wait_for_acknowledgements() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut accepted = incoming(listener);
+        let mut accepted = incoming(listener, &Clock::real());
         let _client = TcpStream::connect(address).await.unwrap();
-        assert!(accepted.next().await.unwrap().unwrap().nodelay().unwrap());
+        assert!(accepted.next().await.unwrap().nodelay().unwrap());
     }
 
     #[tokio::test]

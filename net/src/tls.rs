@@ -1,0 +1,58 @@
+//! The settings of a TLS client. All have ring's algorithms and rustls' default protocol versions.
+
+use std::io;
+use std::sync::Arc;
+
+use hyper_rustls::ConfigBuilderExt;
+use rustls::client::ResolvesClientCert;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+
+/// Protocol names for ALPN.
+pub const HTTP_1: &[u8] = b"http/1.1";
+pub const HTTP_2: &[u8] = b"h2";
+
+/// How the server's certificate is verified.
+#[derive(Debug)]
+pub enum Verify {
+    /// Its chain leads to one of these CAs, and it is valid now and for the server's name.
+    Roots(RootCertStore),
+    /// By this verifier alone.
+    Custom(Arc<dyn ServerCertVerifier>),
+}
+
+/// What the client presents if the server asks for a certificate.
+#[derive(Debug)]
+pub enum ClientAuth {
+    None,
+    Certificate(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
+    /// Consulted in each handshake.
+    Resolver(Arc<dyn ResolvesClientCert>),
+}
+
+/// `protocols` are offered by ALPN, the preferred one first.
+pub fn client_config(verify: Verify, auth: ClientAuth, protocols: &[&[u8]]) -> Result<ClientConfig, rustls::Error> {
+    let builder = match verify {
+        Verify::Roots(roots) => builder()?.with_root_certificates(roots),
+        Verify::Custom(verifier) => builder()?.dangerous().with_custom_certificate_verifier(verifier),
+    };
+    let mut config = match auth {
+        ClientAuth::None => builder.with_no_client_auth(),
+        ClientAuth::Certificate(chain, key) => builder.with_client_auth_cert(chain, key)?,
+        ClientAuth::Resolver(resolver) => builder.with_client_cert_resolver(resolver),
+    };
+
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+    Ok(config)
+}
+
+/// Trusts the machine's CAs, and has no certificate and no ALPN. Fails if the machine has no CA.
+pub fn system_client_config() -> io::Result<ClientConfig> {
+    Ok(builder().map_err(io::Error::other)?.with_native_roots()?.with_no_client_auth())
+}
+
+fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, rustls::Error> {
+    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+}
