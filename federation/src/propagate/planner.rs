@@ -41,6 +41,7 @@ use serde_json::Value;
 
 use self::members::{Fleets, Peer};
 use self::policies::Policies;
+use super::inputs::deletion::Disposal;
 use super::inputs::kinds::{self, DEFINITIONS, ObjectKey};
 use super::inputs::restore;
 use super::inputs::store::Store;
@@ -71,6 +72,18 @@ const WARM_UP: Duration = Duration::from_secs(10);
 /// The longest that a long round of planning delays the next look at the clusters' health.
 const MAX_HEALTH_DELAY: Duration = Duration::from_secs(10);
 
+/// What the hub has of a unit's PlacementDecision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum UnitState {
+    /// It lacks the unit's report: the decision is new or deleted, or its status has still to be written.
+    #[default]
+    Unreported,
+    /// The unit's report is stored, or on its way.
+    Reported,
+    /// A write of the status found that a user has deleted the object. The decision is stored again, even if unchanged.
+    Missing,
+}
+
 /// One policy in one namespace.
 #[derive(Debug, Default)]
 struct Unit {
@@ -83,24 +96,19 @@ struct Unit {
     /// As stored. Nothing acts on a decision before it is.
     decision: Option<Record>,
     generation: i64,
+    state: UnitState,
+    /// The next decision is on its way to the hub. This can be so in any state, since a write of the status runs beside it.
     writing: bool,
-    /// The stored object was deleted by hand.
-    missing: bool,
     notes: Vec<Note>,
     findings: existing::Findings,
     /// The parts of the policy that match nothing.
     mistakes: Vec<Note>,
     /// The policy reports a mistake, and so deletes nothing.
     is_mistaken: bool,
-    /// Its copies stay when the policy no longer selects them.
-    orphans: bool,
-    /// The policy is deleted, and only waits until `orphans` is stored.
-    is_ending: bool,
+    disposal: Disposal,
     /// Since when old copies wait for their replacements.
     moving: Option<Instant>,
     report: Report,
-    /// `report` is stored, or on its way.
-    reported: bool,
 }
 
 /// By namespace.
@@ -190,7 +198,7 @@ async fn load_units(rest: &Client, members: &Registry) -> Result<(Units, BTreeSe
             moving: stored.moving.then(|| members.now()),
             decision: Some(stored),
             report: object::status(&object).unwrap_or_default(),
-            reported: true,
+            state: UnitState::Reported,
             ..Unit::default()
         };
         if meta.name == *unit.name {
@@ -463,7 +471,7 @@ impl Planner {
             (Slot::Decision(namespace, policy), written) => self.decision_written(namespace, &policy, written),
             (Slot::DecisionStatus(namespace, policy), Written::Failed(error)) => {
                 if let Some(unit) = self.unit(&namespace, &policy) {
-                    (unit.reported, unit.missing) = (false, error.is_not_found());
+                    unit.state = if error.is_not_found() { UnitState::Missing } else { UnitState::Unreported };
                     self.dirty.namespaces.insert(namespace);
                 }
             }

@@ -248,7 +248,7 @@ impl World {
             let covers = if policy.invalid.is_some() { record.is_some() } else { policy.covers(object) };
             let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
             let record = record.unwrap_or(Record { decision, ..Record::default() });
-            let orphans = Safeguards::of(stored).orphan;
+            let orphans = Safeguards::of(stored).disposal.orphans();
             covers.then_some(Unit { policy, orphans, record, is_mistaken: false, blocked: BTreeSet::new() })
         });
         let mut units: Vec<_> = units.collect();

@@ -65,13 +65,27 @@ impl Options {
     }
 }
 
+/// What becomes of the copies that a policy no longer selects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Disposal {
+    #[default]
+    Delete,
+    /// They stay: `deletionPolicy: Orphan`, or a deletion with `--cascade=orphan`.
+    Orphan,
+    /// They stay, and the policy is deleted. Its deletion waits until its decisions say `orphan`.
+    Orphaning,
+}
+
+impl Disposal {
+    pub(crate) fn orphans(self) -> bool {
+        self != Self::Delete
+    }
+}
+
 /// The fields of a policy that say when copies may go.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Safeguards {
-    /// `deletionPolicy: Orphan`, or a deletion with `--cascade=orphan`.
-    pub orphan: bool,
-    /// The policy's deletion waits until its decisions say `orphan`.
-    pub is_blocked: bool,
+    pub disposal: Disposal,
     pub move_timeout: Option<Period>,
 }
 
@@ -84,11 +98,15 @@ impl Safeguards {
             move_timeout: String,
         }
         let spec = object::spec::<Spec>(policy).ok();
-        Self {
-            orphan: spec.as_ref().is_none_or(|spec| spec.deletion_policy == "Orphan") || Options::of(policy).orphans(),
-            is_blocked: is_blocked(policy),
-            move_timeout: spec.and_then(|spec| spec.move_timeout.try_into().ok()),
-        }
+        let disposal = if is_blocked(policy) {
+            Disposal::Orphaning
+        } else if spec.as_ref().is_none_or(|spec| spec.deletion_policy == "Orphan") || Options::of(policy).orphans() {
+            Disposal::Orphan
+        } else {
+            Disposal::Delete
+        };
+
+        Self { disposal, move_timeout: spec.and_then(|spec| spec.move_timeout.try_into().ok()) }
     }
 }
 
@@ -220,8 +238,8 @@ mod tests {
     fn what_does_not_decode_orphans() {
         let metadata = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": {OPTIONS_ANNOTATION: "{"}});
         assert!(Options::of(&json!({ "metadata": metadata })).orphans());
-        assert!(Safeguards::of(&json!({"spec": {"deletionPolicy": ["Delete"]}})).orphan);
-        assert!(!Safeguards::of(&json!({"spec": {}})).orphan);
+        assert!(Safeguards::of(&json!({"spec": {"deletionPolicy": ["Delete"]}})).disposal.orphans());
+        assert!(!Safeguards::of(&json!({"spec": {}})).disposal.orphans());
     }
 
     #[test]
@@ -229,13 +247,13 @@ mod tests {
         let finalizers = [FINALIZER, "example.com/other"];
         let metadata = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers});
         let mut policy = json!({"metadata": metadata, "spec": {}});
-        assert!(Safeguards::of(&policy).orphan);
+        assert!(Safeguards::of(&policy).disposal.orphans());
         let patch = unblocking_patch(&policy).unwrap();
         for field in ["finalizers", "annotations"] {
             policy["metadata"][field] = patch["metadata"][field].clone();
         }
         let unblocked = Safeguards::of(&policy);
-        assert!(unblocked.orphan && !unblocked.is_blocked);
+        assert_eq!(unblocked.disposal, Disposal::Orphan);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Inputs, Unit};
-use crate::propagate::inputs::deletion::Options;
+use crate::propagate::inputs::deletion::{Disposal, Options};
 use crate::propagate::inputs::kinds::{self, ObjectKey};
 use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Kept, Neighbours, Observed, Step, Want};
@@ -89,8 +89,11 @@ impl Inputs {
                 && (self.index.needed.contains_key(&key.name)
                     || self.units.values().flat_map(BTreeMap::values).any(|unit| made(&unit)));
         let is_fenced = winner.and_then(|unit| unit.decision.as_ref()).is_some_and(|it| it.lease_seconds.is_some());
-        let is_dropped =
-            |unit: &Unit| unit.policy.is_none() || unit.is_ending || exists && winner.is_none() && !key.is_namespace();
+        let is_dropped = |unit: &Unit| {
+            unit.policy.is_none()
+                || unit.disposal == Disposal::Orphaning
+                || exists && winner.is_none() && !key.is_namespace()
+        };
         let has_pods = kinds::pod_spec(&key.kind).is_some() || is_custom && !copy.marks.runs_no_pods;
         let was_owner =
             || maker.and_then(|unit| unit.decision.as_ref()).is_some_and(|it| it.owners.contains(&key.to_string()));
@@ -99,7 +102,7 @@ impl Inputs {
             successor: winner.map(|unit| Arc::clone(&unit.name)),
             is_fenced,
             is_recorded,
-            is_orphaned: maker.is_some_and(|unit| unit.orphans && is_dropped(unit)),
+            is_orphaned: maker.is_some_and(|unit| unit.disposal.orphans() && is_dropped(unit)),
             is_mistaken: exists && maker.into_iter().chain(winner).any(|unit| unit.is_mistaken),
             is_adopted: copy
                 .marks

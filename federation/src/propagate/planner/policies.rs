@@ -77,7 +77,7 @@ impl Policies {
             None => self.safeguards.remove(name),
         };
 
-        let deletion = |it: Safeguards| (it.orphan, it.is_blocked);
+        let deletion = |it: Safeguards| it.disposal;
         let version = |policy: &Policy| (policy.uid.clone(), policy.generation, policy.rebalance.clone());
         if old_safeguards.map(deletion) == self.safeguards.get(name).copied().map(deletion)
             && policy.as_ref().map(version) == self.parsed.get(name).map(|old| version(old))

@@ -7,7 +7,7 @@ use quorate_env::Backoff;
 use serde_json::{Value, json};
 
 use super::existing::Findings;
-use super::{Inputs, Planner, Unit};
+use super::{Inputs, Planner, Unit, UnitState};
 use crate::client::{Client, Severity, record_event};
 use crate::placement::DECISIONS;
 use crate::placement::behaviour::RELEASE_SCOPES;
@@ -16,6 +16,7 @@ use crate::placement::decision::{self, Decision};
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
 use crate::propagate::decisions::next_record;
+use crate::propagate::inputs::deletion::Disposal;
 use crate::propagate::inputs::kinds::ObjectKey;
 use crate::propagate::rollout::revision::key_of;
 use crate::propagate::writes::outbox::{Slot, Written};
@@ -68,7 +69,10 @@ impl Inputs {
         let (mut record, notes) = match &unit.policy {
             None => (previous.retire(), Vec::new()),
             Some(policy) if policy.invalid.is_some() => {
-                return Some((Record { orphan: unit.orphans, ..unit.decision.clone()? }, unit.notes.clone()));
+                return Some((
+                    Record { orphan: unit.disposal.orphans(), ..unit.decision.clone()? },
+                    unit.notes.clone(),
+                ));
             }
             Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
             Some(policy) => self.advance(policy, previous, unit, findings),
@@ -77,7 +81,7 @@ impl Inputs {
             &mut record,
             if counts_nodes(namespace, unit) { &self.fleets.serving } else { &self.fleets.all },
         );
-        record.orphan = unit.orphans;
+        record.orphan = unit.disposal.orphans();
         record.moving =
             record.divided && (unit.moving.is_some() || unit.decision.is_some() && previous.moves_to(&record));
         record.retained.retain(|object, home| {
@@ -160,8 +164,11 @@ impl Planner {
         }
         for (name, unit) in units.iter_mut() {
             let recorded = unit.decision.as_ref().is_some_and(|record| record.orphan);
-            unit.orphans = self.inputs.policies.safeguards.get(name).map_or(unit.orphans || recorded, |it| it.orphan);
-            unit.is_ending = self.inputs.policies.safeguards.get(name).is_some_and(|it| it.is_blocked);
+            unit.disposal = match self.inputs.policies.safeguards.get(name) {
+                Some(safeguards) => safeguards.disposal,
+                None if unit.disposal.orphans() || recorded => Disposal::Orphan,
+                None => Disposal::Delete,
+            };
             if self.persisted.undecodable.contains(&*unit.name) {
                 let message =
                     format!("the hub cannot decode PlacementDecision {}; delete it to decide anew", unit.name);
@@ -194,13 +201,17 @@ impl Planner {
             (unit.notes, unit.staging.proposed) = (notes, None);
             unit.findings = findings;
             unit.trim_staging(namespace);
-            let is_stored = unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished();
+            let is_stored =
+                unit.decision.as_ref() == Some(&next) && unit.state != UnitState::Missing && !next.is_finished();
             let fitted = unit.proposals.event();
             unit.proposals.hand_over(!is_stored);
             if is_stored {
                 continue;
             }
-            (unit.writing, unit.missing) = (true, false);
+            unit.writing = true;
+            if unit.state == UnitState::Missing {
+                unit.state = UnitState::Unreported;
+            }
             // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
             let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
             let message = if moved { Some(describe(&next)) } else { fitted.map(|(_, message)| message) };
@@ -232,7 +243,7 @@ impl Planner {
             }
             (unit.decision, unit.generation) = (Some(*stored), generation);
         } else {
-            (unit.decision, unit.reported) = (None, false);
+            (unit.decision, unit.state) = (None, UnitState::Unreported);
         }
         unit.trim_staging(&namespace);
         let is_followed = unit.behaviour.allow_cluster_objects;

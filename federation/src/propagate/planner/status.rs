@@ -7,7 +7,7 @@ use futures::FutureExt;
 use quorate_api::patch::merge::diff;
 use serde_json::{Value, json};
 
-use super::{Inputs, Planner, Unit};
+use super::{Inputs, Planner, Unit, UnitState};
 use crate::client::{Client, Error, Resource, Severity, items, record_event, text};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::DECISIONS;
@@ -252,14 +252,17 @@ impl Planner {
         let rest = self.inputs.hub.rest.clone();
         let Some(unit) = self.unit(namespace, &name) else { return };
         let reschedule = !unit.writing && vacated;
-        if unit.report != report || !unit.reported {
+        if unit.report != report || unit.state != UnitState::Reported {
             let object = json!({
                 "apiVersion": DECISIONS.api_version, "kind": DECISIONS.kind, "metadata": { "name": unit.name },
                 "status": report,
             });
             let (path, stored) =
                 (format!("{}/status", DECISIONS.path("", &unit.name)), unit.decision.is_some() && !unit.writing);
-            (unit.report, unit.reported) = (report, stored);
+            unit.report = report;
+            if unit.state != UnitState::Missing {
+                unit.state = if stored { UnitState::Reported } else { UnitState::Unreported };
+            }
             if stored {
                 let write = async move { settle(&rest, rest.apply(&path, FIELD_MANAGER, &object).await).await };
                 self.outbox.push(Slot::DecisionStatus(Arc::clone(namespace), name.clone()), write.boxed());

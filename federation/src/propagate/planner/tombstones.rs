@@ -8,7 +8,7 @@ use futures::FutureExt;
 use super::status::settle;
 use super::{Inputs, Planner};
 use crate::placement::policy::PolicyName;
-use crate::propagate::inputs::deletion::{self, Tombstone};
+use crate::propagate::inputs::deletion::{self, Disposal, Tombstone};
 use crate::propagate::inputs::kinds;
 use crate::propagate::link::{Entry, Kept, Want};
 use crate::propagate::writes::outbox::{Slot, Written};
@@ -116,8 +116,8 @@ impl Planner {
             let mut units = self.inputs.units.values().filter_map(|units| units.get(name));
             units.all(|unit| !unit.writing && unit.decision.as_ref().is_none_or(|record| record.orphan))
         };
-        for (name, _) in self.inputs.policies.safeguards.iter().filter(|(name, it)| it.is_blocked && is_recorded(name))
-        {
+        let blocked = self.inputs.policies.safeguards.iter().filter(|(_, it)| it.disposal == Disposal::Orphaning);
+        for (name, _) in blocked.filter(|(name, _)| is_recorded(name)) {
             let Some(policy) = self.inputs.policies.parsed.get(name) else { continue };
             let rest = self.inputs.hub.rest.clone();
             let uid = policy.uid.clone();

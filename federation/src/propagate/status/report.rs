@@ -177,7 +177,7 @@ fn taken(step: Step) -> &'static str {
 
 impl Report {
     /// Adds what one cluster has of the decision. `ready` must start as true.
-    pub(crate) fn add(&mut self, site: &Site<'_>, namespace: &str, decision: &str) {
+    pub(in crate::propagate) fn add(&mut self, site: &Site<'_>, namespace: &str, decision: &str) {
         let cluster = site.cluster;
         let mut summary = Row { cluster: cluster.to_owned(), state: State::Retained, ..Row::default() };
         if let (true, Some(error)) = (site.assigned, site.lost) {
