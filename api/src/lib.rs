@@ -5,7 +5,7 @@
 //! ([`quantity`], [`time`], [`int_or_string`], [`selector`], [`cron`]), which nodes a pod may choose ([`placement`]) and what
 //! it takes there ([`requests`]), how a refusal is worded ([`status`], [`field`], [`validate`]), and of which release all of it is ([`level`]).
 //! Also the texts of a request that a stranger chooses: its path ([`route`]), its [`query`], a [`continuation`].
-//! And the format of a [`kubeconfig`].
+//! And the format of a [`kubeconfig`], and how a [`condition`] is set.
 //!
 //! **What it does not know.** No I/O, no clock, no randomness, no async runtime, no storage, no HTTP. A time is
 //! something to parse and print, never something to read from the machine.
@@ -38,6 +38,7 @@
 //! [`quantity::QUANTITY_MAX_DIGITS`], [`validate::ANNOTATIONS_MAX_BYTES`] and the like.
 
 pub mod codec;
+pub mod condition;
 pub mod config_file;
 pub mod continuation;
 pub mod cron;

@@ -71,6 +71,12 @@ impl From<Time> for String {
     }
 }
 
+impl From<Time> for serde_json::Value {
+    fn from(time: Time) -> Self {
+        Self::String(time.to_string())
+    }
+}
+
 // === impl MicroTime ===
 
 impl MicroTime {

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use quorate_api::condition::transition_time;
 use quorate_api::name::ObjectKey;
 use serde::Deserialize;
+use serde_json::Value;
 
 mod access;
 pub(crate) mod autoscaling;
@@ -46,6 +48,48 @@ pub(crate) struct Condition {
     pub(crate) last_transition_time: Option<Time>,
     pub(crate) last_update_time: Option<Time>,
     pub(crate) last_heartbeat_time: Option<Time>,
+}
+
+impl Condition {
+    /// A condition whose status has changed at `now`.
+    pub(crate) fn new(kind: &str, (status, reason, message): (&str, &str, &str), now: Timestamp) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            status: status.to_owned(),
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            last_transition_time: Some(Time(now)),
+            ..Self::default()
+        }
+    }
+
+    /// This condition as the successor of the one of its type in `previous`.
+    pub(crate) fn after(mut self, previous: &[Self]) -> Self {
+        let before = condition(previous, &self.kind).map(|old| (&*old.status, old.last_transition_time.as_ref()));
+        self.last_transition_time = self.last_transition_time.map(|now| transition_time(before, &self.status, now));
+        self
+    }
+
+    /// With a reason and a message even if they are empty.
+    pub(crate) fn to_json(&self) -> Value {
+        let since = self.last_transition_time.as_ref().map(seconds);
+        quorate_api::condition::new(&self.kind, &self.status, &self.reason, &self.message, since)
+    }
+
+    /// Without the fields that are empty, as workloads write it.
+    pub(crate) fn to_sparse_json(&self) -> Value {
+        let mut json = self.to_json();
+        json["lastUpdateTime"] = self.last_update_time.as_ref().map(seconds).into();
+        if let Some(fields) = json.as_object_mut() {
+            fields
+                .retain(|name, value| matches!(name.as_str(), "type" | "status") || !(value.is_null() || *value == ""));
+        }
+        json
+    }
+}
+
+fn seconds(time: &Time) -> quorate_api::time::Time {
+    quorate_api::time::Time::from_timestamp(time.0)
 }
 
 /// What every projection has.

@@ -6,7 +6,7 @@ use quorate_env::Env;
 pub use quorate_reflector::client::{Client, Error, Request, Resource, escape, items, text};
 pub(crate) use quorate_reflector::events::Severity;
 use quorate_reflector::events::{self, Event, Naming, Recorder};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// How long a request may take, including its response body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -49,11 +49,10 @@ pub(crate) async fn record_event(client: &Client, object: &Value, severity: Seve
 }
 
 /// A condition for `status.conditions`. It keeps the `lastTransitionTime` of `previous` while its status is the same.
-pub(crate) fn condition(previous: &[Value], kind: &str, status: bool, reason: &str, message: &str, now: &str) -> Value {
-    let status = if status { "True" } else { "False" };
-    let same = previous.iter().find(|condition| condition["type"] == kind && condition["status"] == status);
-    let since = same.and_then(|condition| condition["lastTransitionTime"].as_str()).unwrap_or(now);
-    json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since })
+pub(crate) fn condition(previous: &[Value], kind: &str, holds: bool, reason: &str, message: &str, now: &str) -> Value {
+    use quorate_api::condition::{new, next, status};
+
+    next(previous, new(kind, status(holds), reason, message, now))
 }
 
 #[cfg(test)]

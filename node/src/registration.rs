@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
+use quorate_api::condition;
 use quorate_env::{Backoff, Env, Scope, blocking};
 use quorate_node_network::events::{Level, Recorder, node_reference};
 use quorate_node_network::network::faults::Faults;
@@ -654,17 +655,16 @@ fn condition(
     reason: &str,
     message: String,
 ) -> NodeCondition {
-    let status = if holds { "True" } else { "False" };
+    let status = condition::status(holds);
     let before = last.and_then(|last| last.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind));
-    let transition =
-        before.filter(|before| before.status == status).and_then(|before| before.last_transition_time.clone());
+    let before = before.map(|before| (&*before.status, before.last_transition_time.as_ref()));
     NodeCondition {
         type_: kind.to_owned(),
         status: status.to_owned(),
         reason: Some(reason.to_owned()),
         message: Some(message),
         last_heartbeat_time: Some(Time(now)),
-        last_transition_time: Some(transition.unwrap_or(Time(now))),
+        last_transition_time: Some(condition::transition_time(before, status, Time(now))),
     }
 }
 

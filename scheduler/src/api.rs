@@ -141,7 +141,7 @@ pub(crate) fn next_condition(
     (reason, message): (&str, &str),
     now: &str,
 ) -> Value {
-    let (old, status) = (condition(object, kind), if holds { "True" } else { "False" });
-    let since = old["lastTransitionTime"].as_str().filter(|_| old["status"] == status).unwrap_or(now);
-    json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since})
+    use quorate_api::condition::{new, next, status};
+
+    next(items(object, "/status/conditions"), new(kind, status(holds), reason, message, now))
 }

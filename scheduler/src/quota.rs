@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_api::condition;
 use quorate_env::Scope;
 use quorate_reflector::client::Client;
 use quorate_reflector::events::Severity;
@@ -197,9 +198,7 @@ impl Controller {
         let new: Vec<&(Arc<Pod>, String)> = plan.waiting.iter().filter(is_new).take(WRITES_AT_ONCE).collect();
         let (client, mut writes) = (&self.client, Vec::new());
         for (pod, why) in &new {
-            let condition = json!({
-                "type": "PodScheduled", "status": "False", "reason": WAITING, "message": why, "lastTransitionTime": client.now(),
-            });
+            let condition = condition::new("PodScheduled", "False", WAITING, why, client.now());
             // The version guards a pod that has been bound since.
             let patch = json!({"metadata": {"resourceVersion": pod.version}, "status": {"conditions": [condition]}});
             writes.push(async move {

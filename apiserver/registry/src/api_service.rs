@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1;
+use quorate_api::condition;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::quote::quote;
@@ -48,10 +49,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 fn prepare_create(api: &mut Object) {
     if api.get("/spec/service").is_none() {
         let Availability { status, reason, message } = Availability::local();
-        let available = json!({
-            "type": "Available", "status": status, "lastTransitionTime": api.creation_timestamp(),
-            "reason": reason, "message": message,
-        });
+        let available = condition::new("Available", &status, &reason, &message, api.creation_timestamp());
         api.as_map_mut().insert("status".to_owned(), json!({"conditions": [available]}));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_api::condition;
 use quorate_api::resource::table;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
@@ -122,13 +123,9 @@ async fn tell(server: &Server, client: &Client, api: &ApiService, found: Availab
     let Some(mut object) = client.get(&place).await? else { return Ok(()) };
     let (before, mut conditions): (Vec<Value>, Vec<Value>) =
         items(object["status"].get("conditions")).iter().cloned().partition(|own| own["type"] == "Available");
-    let since = match before.first().filter(|before| before["status"] == found.status) {
-        Some(before) => before["lastTransitionTime"].clone(),
-        None => json!(Time::from_timestamp(server.env().clock.wall())),
-    };
     let Availability { status, reason, message } = found;
-    let available = json!({"type": "Available", "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
-    conditions.insert(0, available);
+    let now = Time::from_timestamp(server.env().clock.wall());
+    conditions.insert(0, condition::next(&before, condition::new("Available", &status, &reason, &message, now)));
     object["status"]["conditions"] = conditions.into();
     client.update_part(&place, "status", &object).await
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use jiff::Timestamp;
+use quorate_api::condition;
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_apiserver_registry::flow_control::defaults::{self, AUTO_UPDATE, EXEMPT, GROUP, is_mandatory, name};
@@ -104,7 +105,5 @@ fn new_condition(schema: &Value, levels: &[Value], now: Timestamp) -> Option<Val
     let mut conditions = schema["status"]["conditions"].as_array().into_iter().flatten();
     let is_told =
         conditions.any(|own| own["type"] == "Dangling" && own["status"] == status && own["message"] == message);
-    let since = format!("{now:.0}");
-    (!is_told)
-        .then(|| json!({"type": "Dangling", "status": status, "reason": reason, "message": message, "lastTransitionTime": since}))
+    (!is_told).then(|| condition::new("Dangling", status, reason, &message, format!("{now:.0}")))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_api::condition;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
 use quorate_apiserver_registry::core::service::allocation::ip_address;
@@ -55,10 +56,8 @@ pub(super) async fn ensure(server: &Server, client: &Client) -> Result<(), Statu
     if is_decided || stored["spec"] != wanted["spec"] || stored["metadata"]["deletionTimestamp"].is_string() {
         return Ok(());
     }
-    let ready = json!({
-        "type": "Ready", "status": "True", "message": "Kubernetes default Service CIDR is ready",
-        "lastTransitionTime": Time::from_timestamp(server.env().clock.wall()),
-    });
+    let mut ready = condition::bare("Ready", "True", Time::from_timestamp(server.env().clock.wall()));
+    ready["message"] = json!("Kubernetes default Service CIDR is ready");
     let status = json!({
         "apiVersion": wanted["apiVersion"], "kind": wanted["kind"], "metadata": wanted["metadata"],
         "status": {"conditions": [ready]},

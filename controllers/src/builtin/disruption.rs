@@ -211,17 +211,10 @@ fn conditions(budget: &PodDisruptionBudget, state: (&str, &str, String), now: Ti
     if current.is_some_and(|own| own.status == status && own.reason == reason && own.message == message) {
         return budget.status.conditions.clone();
     }
-    let since = current.filter(|own| own.status == status).and_then(|own| own.last_transition_time.clone());
     let mut conditions: Vec<Condition> =
         budget.status.conditions.iter().filter(|own| own.kind != DISRUPTION_ALLOWED).cloned().collect();
-    conditions.push(Condition {
-        kind: DISRUPTION_ALLOWED.to_owned(),
-        status: status.to_owned(),
-        reason: reason.to_owned(),
-        message,
-        last_transition_time: since.or(Some(Time(now))),
-        ..Condition::default()
-    });
+    conditions
+        .push(Condition::new(DISRUPTION_ALLOWED, (status, reason, &message), now).after(&budget.status.conditions));
     conditions
 }
 
@@ -235,14 +228,9 @@ fn patch(budget: &PodDisruptionBudget, status: &BudgetStatus) -> Value {
         .conditions
         .iter()
         .map(|own| {
-            json!({
-                "type": own.kind,
-                "status": own.status,
-                "reason": own.reason,
-                "message": own.message,
-                "observedGeneration": generation,
-                "lastTransitionTime": own.last_transition_time.as_ref().map(|time| seconds(time.0)),
-            })
+            let mut json = own.to_json();
+            json["observedGeneration"] = json!(generation);
+            json
         })
         .collect();
     json!({

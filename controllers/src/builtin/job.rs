@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use quorate_env::Env;
 use quorate_reflector::client::Client;
@@ -262,16 +263,14 @@ fn record_suspension(job: &Job, status: &mut JobStatus, now: Timestamp) -> Optio
 }
 
 fn set_condition(status: &mut JobStatus, kind: &str, holds: bool, (reason, message): (&str, &str), now: Timestamp) {
-    let (truth, time) = (if holds { "True" } else { "False" }, super::seconds(now));
-    let new = json!({
-        "type": kind, "status": truth, "reason": reason, "message": message,
-        "lastProbeTime": time, "lastTransitionTime": time,
-    });
-    match status.conditions.iter_mut().find(|condition| condition["type"] == kind) {
-        Some(old) if old["status"] == truth => {}
-        Some(old) => *old = new,
-        None => status.conditions.push(new),
+    let truth = condition::status(holds);
+    if status.conditions.iter().find(|old| old["type"] == kind).is_some_and(|old| old["status"] == truth) {
+        return;
     }
+
+    let mut new = condition::new(kind, truth, reason, message, super::seconds(now));
+    new["lastProbeTime"] = super::seconds(now);
+    condition::set(&mut status.conditions, new);
 }
 
 /// The write fails if the Job has changed since it was observed: the counters are derived from their old values.

@@ -12,8 +12,8 @@ use quorate_api::int_or_string::IntOrString;
 use quorate_api::name::ObjectKey;
 use serde_json::{Value, json};
 
+use super::reference;
 use super::slices::SERVICE_LABEL;
-use super::{reference, seconds};
 use crate::control_loop::Pure;
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
@@ -209,15 +209,9 @@ fn plan(cache: &Cache, service: &Service, now: Timestamp) -> Plan {
     if is_listed && current.is_some_and(|current| current.message == message) {
         return Plan::nothing();
     }
-    let since = current.filter(|current| current.status == status).and_then(|it| it.last_transition_time.as_ref());
+    let served = Condition::new(CONDITION, (status, reason, &message), now).after(&service.status.conditions);
     let ingress: Vec<Value> = addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
-    let written = json!({
-        "loadBalancer": {"ingress": ingress},
-        "conditions": [{
-            "type": CONDITION, "status": status, "reason": reason, "message": message,
-            "lastTransitionTime": seconds(since.map_or(now, |since| since.0)),
-        }],
-    });
+    let written = json!({"loadBalancer": {"ingress": ingress}, "conditions": [served.to_json()]});
     let warning = addresses.is_empty();
     let note = Event {
         about: reference(Kind::Service, service),

@@ -11,6 +11,7 @@ use http::Method;
 use jiff::Timestamp;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, PartialObjectMeta};
 use kube::runtime::watcher;
+use quorate_api::condition;
 use quorate_env::{Backoff, Env, Scope};
 use serde_json::{Value, json};
 
@@ -201,17 +202,11 @@ impl Migrator {
     }
 
     fn set(&self, object: &mut Value, kind: &str, holds: bool, reason: &str, message: &str) {
-        let status = if holds { "True" } else { "False" };
-        let mut conditions = items(&object["status"]["conditions"]).to_vec();
-        let same = conditions.iter().find(|own| own["type"] == kind && own["status"] == status);
-        let since = same.map_or_else(|| seconds(self.env.clock.wall()), |own| own["lastTransitionTime"].clone());
-        let mut new =
-            json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
+        let mut new = condition::new(kind, condition::status(holds), reason, message, seconds(self.env.clock.wall()));
         new["observedGeneration"] = object["metadata"]["generation"].clone();
-        match conditions.iter_mut().find(|own| own["type"] == kind) {
-            Some(old) => *old = new,
-            None => conditions.push(new),
-        }
+
+        let mut conditions = items(&object["status"]["conditions"]).to_vec();
+        condition::set(&mut conditions, new);
         object["status"]["conditions"] = conditions.into();
     }
 

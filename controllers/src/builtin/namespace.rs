@@ -14,13 +14,12 @@ use quorate_reflector::client::typed;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::seconds;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::discovery::discover;
 use crate::executor::object_path;
 use crate::informer::{Cache, Change};
 use crate::kind::{Kind, ResourceType};
-use crate::objects::{Condition, Namespace, Projected, condition};
+use crate::objects::{Condition, Namespace, Projected};
 use crate::plan::{Action, Plan, Target};
 
 #[cfg(test)]
@@ -235,7 +234,7 @@ fn plan(namespace: &Namespace, observed: &Observed, now: Timestamp) -> Option<Pl
     let conditions = conditions(namespace, observed, now);
     if namespace.status.phase != "Terminating" || conditions != namespace.status.conditions {
         let target = Target::cluster(Kind::Namespace.resource(), namespace.name());
-        let conditions: Vec<Value> = conditions.iter().map(condition_json).collect();
+        let conditions: Vec<Value> = conditions.iter().map(Condition::to_json).collect();
         let body = json!({"status": {"phase": "Terminating", "conditions": conditions}});
         actions.insert(0, Action::merge_status(target, body));
     }
@@ -321,26 +320,7 @@ fn conditions(namespace: &Namespace, observed: &Observed, now: Timestamp) -> Vec
 /// An unchanged status keeps its transition time.
 fn settled(namespace: &Namespace, kind: &str, state: (&str, &str, String), now: Timestamp) -> Condition {
     let (status, reason, message) = state;
-    let current = condition(&namespace.status.conditions, kind).filter(|own| own.status == status);
-    let since = current.and_then(|own| own.last_transition_time.clone());
-    Condition {
-        kind: kind.to_owned(),
-        status: status.to_owned(),
-        reason: reason.to_owned(),
-        message,
-        last_transition_time: since.or(Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now))),
-        ..Condition::default()
-    }
-}
-
-fn condition_json(condition: &Condition) -> Value {
-    json!({
-        "type": condition.kind,
-        "status": condition.status,
-        "reason": condition.reason,
-        "message": condition.message,
-        "lastTransitionTime": condition.last_transition_time.as_ref().map(|time| seconds(time.0)),
-    })
+    Condition::new(kind, (status, reason, &message), now).after(&namespace.status.conditions)
 }
 
 fn full_name(resource: &ResourceType) -> String {

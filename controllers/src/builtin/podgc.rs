@@ -167,13 +167,9 @@ fn plan(pod: &Pod, node_missing_for: Option<Duration>, now: Timestamp) -> Plan {
     if passed < QUARANTINE {
         return Plan { actions: Vec::new(), look_again: Some(QUARANTINE.saturating_sub(passed)) };
     }
-    let why = json!([{
-        "type": "DisruptionTarget",
-        "status": "True",
-        "reason": "DeletionByPodGC",
-        "message": "PodGC: node no longer exists",
-        "lastTransitionTime": seconds(now),
-    }]);
+    let message = "PodGC: node no longer exists";
+    let why =
+        json!([quorate_api::condition::new("DisruptionTarget", "True", "DeletionByPodGC", message, seconds(now))]);
     // The cache may not show a node that has registered again.
     let confirm = Action::ConfirmAbsent { target: Target::cluster(Kind::Node.resource(), &pod.spec.node_name) };
     Plan::of([confirm].into_iter().chain(fail(pod, why)).chain([delete]).collect())

@@ -8,11 +8,10 @@ use jiff::Timestamp;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
 
-use super::seconds;
 use crate::control_loop::Pure;
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
-use crate::objects::{Projected, ServiceCidr, condition};
+use crate::objects::{Condition, Projected, ServiceCidr, condition};
 use crate::plan::{Action, Patch, PatchKind, Plan, Target};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
@@ -99,9 +98,7 @@ fn report(cidr: &ServiceCidr, [status, reason, message]: [&str; 3], now: Timesta
     {
         return None;
     }
-    let ready = json!({
-        "type": "Ready", "status": status, "reason": reason, "message": message, "lastTransitionTime": seconds(now),
-    });
+    let ready = Condition::new("Ready", (status, reason, message), now).to_json();
     let body = json!({"metadata": {"uid": cidr.uid()}, "status": {"conditions": [ready]}});
     Some(Action::Patch(Patch { target: target(cidr), subresource: Some("status"), kind: PatchKind::Strategic, body }))
 }

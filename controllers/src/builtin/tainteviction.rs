@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
 
@@ -231,13 +232,9 @@ fn deadline(pod: &Pod, taints: &[(Taint, Timestamp)]) -> Deadline {
 
 fn evict(pod: &Pod, now: Timestamp) -> Vec<Action> {
     let target = || Target::namespaced(Kind::Pod.resource(), pod.namespace(), pod.name());
-    let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [{
-        "type": "DisruptionTarget",
-        "status": "True",
-        "reason": "DeletionByTaintManager",
-        "message": "Taint manager: deleting due to NoExecute taint",
-        "lastTransitionTime": seconds(now),
-    }]}});
+    let message = "Taint manager: deleting due to NoExecute taint";
+    let why = condition::new("DisruptionTarget", "True", "DeletionByTaintManager", message, seconds(now));
+    let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [why]}});
     let note = Event {
         about: reference(Kind::Pod, pod),
         warning: false,

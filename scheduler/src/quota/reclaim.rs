@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_api::condition;
 use quorate_reflector::client::{Client, Error};
 use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
@@ -201,7 +202,8 @@ impl Round<'_> {
             pods.sort_by_key(|pod| pod.doomed_until);
             let last = if group.is_some() && pods.len() > 1 { pods.pop() } else { None };
             if let Some(last) = last.as_ref().filter(|last| last.doomed_until.is_none()) {
-                let mark = json!({"type": DOOMED, "status": "True", "message": message, "lastTransitionTime": self.client.now()});
+                let mut mark = condition::bare(DOOMED, "True", self.client.now());
+                mark["message"] = json!(message);
                 if let Err(error) = self.patch(last, json!({"conditions": [mark]})).await {
                     tracing::warn!(%error, namespace = last.key.0, pod = last.key.1, "cannot mark a gang that is evicted");
                 }

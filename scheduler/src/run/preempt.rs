@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use jiff::Timestamp;
+use quorate_api::condition;
 use quorate_reflector::client::{Client, Error, Request};
 use serde_json::{Value, json};
 
@@ -293,11 +294,8 @@ async fn evict(
     preemptor: &PodInfo,
     now: Timestamp,
 ) -> Result<(), Error> {
-    let condition = json!({
-        "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler",
-        "message": format!("{}: preempting to accommodate a higher priority pod", preemptor.scheduler_name),
-        "lastTransitionTime": now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-    });
+    let message = format!("{}: preempting to accommodate a higher priority pod", preemptor.scheduler_name);
+    let condition = condition::new("DisruptionTarget", "True", "PreemptionByScheduler", &message, format!("{now:.0}"));
     patch_status(client, victim, json!({"conditions": [condition]})).await?;
     let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": victim.uid}});
     let deleted = client.request(&Request::delete(&PODS.path(&victim.key.0, &victim.key.1), &options)).await;

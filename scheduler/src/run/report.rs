@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ObjectReference;
+use quorate_api::condition;
 use quorate_env::{Clock, Env, Scope};
 use quorate_reflector::client::{self, Client};
 use quorate_reflector::events::{Event, Recorder, Severity};
@@ -165,10 +166,10 @@ impl Writer {
     async fn patch_condition(&self, note: &Note, version: &str, generation: i64) -> Option<Value> {
         let now =
             self.client.env().clock.wall().round(jiff::Unit::Second).map(|now| now.to_string()).unwrap_or_default();
-        let condition = json!({
-            "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": note.text,
-            "lastProbeTime": null, "lastTransitionTime": now, "observedGeneration": generation,
-        });
+        let mut condition = condition::new("PodScheduled", "False", "Unschedulable", &note.text, now);
+        condition["lastProbeTime"] = Value::Null;
+        condition["observedGeneration"] = json!(generation);
+
         let patch =
             json!({"metadata": {"uid": note.uid, "resourceVersion": version}, "status": {"conditions": [condition]}});
         patch_status(&self.client, &PODS, &note.key, &patch).await.ok()

@@ -10,6 +10,7 @@ mod status;
 mod tests;
 mod update;
 
+use quorate_api::condition;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use serde_json::{Value, json};
@@ -75,11 +76,8 @@ fn prepare_create(pod: &mut Object) {
     let gated = spec.get("schedulingGates").and_then(Value::as_array).is_some_and(|gates| !gates.is_empty());
     let mut status = json!({"phase": "Pending", "qosClass": class});
     if gated {
-        status["conditions"] = json!([{
-            "type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
-            "lastTransitionTime": now,
-            "message": "Scheduling is blocked due to non-empty scheduling gates",
-        }]);
+        let message = "Scheduling is blocked due to non-empty scheduling gates";
+        status["conditions"] = json!([condition::new("PodScheduled", "False", "SchedulingGated", message, now)]);
     }
     pod.as_map_mut().insert("status".to_owned(), status);
 }

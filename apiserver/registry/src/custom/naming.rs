@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use quorate_api::condition;
 use quorate_api::quote::quote;
 use quorate_api::time::Time;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::catalog::{Entry, Group};
 
@@ -43,14 +44,8 @@ impl Standing {
     }
 
     pub fn set(&mut self, kind: &str, holds: bool, reason: &str, message: &str, now: Time) {
-        let status = if holds { "True" } else { "False" };
-        let mut new = json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": now.to_string()});
-        let conditions = self.conditions.get_or_insert_default();
-        let Some(old) = conditions.iter_mut().find(|own| own["type"] == kind) else { return conditions.push(new) };
-        if old["status"] == status {
-            new["lastTransitionTime"] = old["lastTransitionTime"].take();
-        }
-        *old = new;
+        let new = condition::new(kind, condition::status(holds), reason, message, now);
+        condition::set(self.conditions.get_or_insert_default(), new);
     }
 }
 

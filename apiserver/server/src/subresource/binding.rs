@@ -7,6 +7,7 @@ pub(crate) mod gang;
 use std::sync::Arc;
 
 use http::Response;
+use quorate_api::condition;
 use quorate_api::field::{FieldError, FieldPath, aggregate};
 use quorate_api::name::{GroupResource, Gvk};
 use quorate_api::object::Object;
@@ -16,7 +17,7 @@ use quorate_api::validate;
 use quorate_apiserver_admission::{Plugin, topology_labels};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::Row;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::call::Call;
 use crate::subresource::strategy::Door;
@@ -107,7 +108,7 @@ fn bound(old: &Object, binding: &Object, now: Time) -> Result<Object, Status> {
     }
     // Whatever node was meant for it before: readers must not take that for a plan still.
     new.remove("/status/nominatedNodeName");
-    set_condition(&mut new, json!({"type": "PodScheduled", "status": "True"}), now)?;
+    set_condition(&mut new, condition::bare("PodScheduled", "True", now))?;
 
     Ok(new)
 }
@@ -121,17 +122,9 @@ fn unmet(pod: &Object, what: &str, wanted: &str, own: &str) -> Status {
     Status::conflict(&GroupResource::new("", "pods"), name, why)
 }
 
-/// Sets a condition; its transition time changes with its status only.
-pub(super) fn set_condition(pod: &mut Object, mut condition: Value, now: Time) -> Result<(), Status> {
+pub(super) fn set_condition(pod: &mut Object, new: Value) -> Result<(), Status> {
     let mut conditions = pod.get("/status/conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    let existing = conditions.iter_mut().find(|own| own.get("type") == condition.get("type"));
-    let since = existing.as_ref().filter(|own| own.get("status") == condition.get("status"));
-    condition["lastTransitionTime"] =
-        since.and_then(|own| own.get("lastTransitionTime")).cloned().unwrap_or_else(|| now.to_string().into());
-    match existing {
-        Some(own) => *own = condition,
-        None => conditions.push(condition),
-    }
+    condition::set(&mut conditions, new);
     pod.set("/status/conditions", conditions).map_err(Status::internal)
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::Response;
+use quorate_api::condition;
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::{GroupKind, GroupResource, Gvk};
 use quorate_api::object::Object;
@@ -15,7 +16,7 @@ use quorate_apiserver_registry::delete_options::{DeleteOptions, UNSAFE};
 use quorate_apiserver_registry::guard::Guards;
 use quorate_apiserver_storage::{Home, Stored, stored_status};
 use quorate_raft_store::{Compare, Consistency, Op, Range};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::binding::set_condition;
 use crate::call::Call;
@@ -72,11 +73,8 @@ async fn evict(writer: &Writer<'_>, options: &DeleteOptions) -> Result<Step<Dele
     };
     let now = Time::from_timestamp(writer.call.now());
     let mark = |object: &mut Object| {
-        let condition = json!({
-            "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
-            "message": "Eviction API: evicting",
-        });
-        set_condition(object, condition, now)
+        let message = "Eviction API: evicting";
+        set_condition(object, condition::new("DisruptionTarget", "True", "EvictionByEvictionAPI", message, now))
     };
     Ok(writer.delete_guarded(options, &stored, &pod, guards, &mark).await?)
 }
@@ -164,11 +162,9 @@ fn debit(writer: &Writer<'_>, budget: &Budget, pod: &Object) -> Result<Guards, S
     new.set("/status/disruptionsAllowed", allowed - 1).map_err(Status::internal)?;
     new.set(&format!("/status/disruptedPods/{}", pod.name()), now.to_string()).map_err(Status::internal)?;
     if allowed == 1 {
-        let condition = json!({
-            "type": DISRUPTION_ALLOWED, "status": "False", "reason": "InsufficientPods", "message": "",
-            "observedGeneration": number("/status/observedGeneration"),
-        });
-        set_condition(&mut new, condition, now)?;
+        let mut exhausted = condition::new(DISRUPTION_ALLOWED, "False", "InsufficientPods", "", now);
+        exhausted["observedGeneration"] = number("/status/observedGeneration").into();
+        set_condition(&mut new, exhausted)?;
     }
     let registry = writer.call.server.registry();
     let row = registry.preferred("policy", BUDGETS).ok_or_else(Status::unknown_resource)?;

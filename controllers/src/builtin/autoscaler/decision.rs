@@ -1,7 +1,8 @@
 //! From the proposals of the metrics to the new size, the status and the events. Pure.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use quorate_api::condition;
+use serde_json::json;
 
 use super::history::History;
 use super::proposal::Proposal;
@@ -238,11 +239,9 @@ impl<'a> Decision<'a> {
     }
 
     fn set(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
-        let truth = if holds { "True" } else { "False" };
-        let stored = self.hpa.status.conditions.iter().find(|own| own["type"] == kind && own["status"] == truth);
-        let since: Value = stored.map_or_else(|| seconds(self.now), |own| own["lastTransitionTime"].clone());
-        let new =
-            json!({"type": kind, "status": truth, "reason": reason, "message": message, "lastTransitionTime": since});
+        let new = condition::new(kind, condition::status(holds), reason, message, seconds(self.now));
+        // The stored status decides, not one that this pass has set before.
+        let new = condition::next(&self.hpa.status.conditions, new);
         match self.status.conditions.iter_mut().find(|own| own["type"] == kind) {
             Some(old) => *old = new,
             None => self.status.conditions.push(new),

@@ -7,7 +7,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
 use super::{Rollout, bounds, target};
-use crate::builtin::seconds;
 use crate::objects::{Condition, Deployment, DeploymentStatus, Projected, condition};
 use crate::plan::{Action, Plan};
 
@@ -84,29 +83,17 @@ fn counted(rollout: &Rollout<'_>) -> DeploymentStatus {
     }
 }
 
-fn new_condition(kind: &str, (status, reason, message): (&str, &str, &str), now: Timestamp) -> Condition {
-    Condition {
-        kind: kind.to_owned(),
-        status: status.to_owned(),
-        reason: reason.to_owned(),
-        message: message.to_owned(),
-        last_transition_time: Some(Time(now)),
-        last_update_time: Some(Time(now)),
-        last_heartbeat_time: None,
-    }
+fn new_condition(kind: &str, state: (&str, &str, &str), now: Timestamp) -> Condition {
+    Condition { last_update_time: Some(Time(now)), ..Condition::new(kind, state, now) }
 }
 
 /// The same status for the same reason stays as it is; the same status for another one keeps its transition time.
-fn set(conditions: &mut Vec<Condition>, mut new: Condition) {
-    if let Some(current) = condition(conditions, &new.kind) {
-        if current.status == new.status && current.reason == new.reason {
-            return;
-        }
-        if current.status == new.status {
-            new.last_transition_time.clone_from(&current.last_transition_time);
-        }
+fn set(conditions: &mut Vec<Condition>, new: Condition) {
+    let current = condition(conditions, &new.kind);
+    if current.is_none_or(|current| current.status != new.status || current.reason != new.reason) {
+        let new = new.after(conditions);
+        replace(conditions, new);
     }
-    replace(conditions, new);
 }
 
 fn replace(conditions: &mut Vec<Condition>, new: Condition) {
@@ -170,11 +157,8 @@ fn progress(rollout: &Rollout<'_>, creates: Option<&str>, status: &mut Deploymen
         set(&mut status.conditions, new_condition(PROGRESSING, ("True", NEW_SET_AVAILABLE, &message), rollout.now));
     } else if moved(old, status) {
         let message = format!("{subject} is progressing.");
-        let mut new = new_condition(PROGRESSING, ("True", "ReplicaSetUpdated", &message), rollout.now);
-        if let Some(current) = current.filter(|own| own.status == "True") {
-            new.last_transition_time = current.last_transition_time;
-        }
-        replace(&mut status.conditions, new);
+        let new = new_condition(PROGRESSING, ("True", "ReplicaSetUpdated", &message), rollout.now);
+        replace(&mut status.conditions, new.after(&old.conditions));
     } else if timed_out(rollout, status) {
         let message = format!("{subject} has timed out progressing.");
         set(&mut status.conditions, new_condition(PROGRESSING, ("False", DEADLINE_EXCEEDED, &message), rollout.now));
@@ -240,24 +224,7 @@ fn patch(deployment: &Deployment, status: &DeploymentStatus) -> Value {
         body["terminatingReplicas"] = json!(terminating);
     }
     if status.conditions != deployment.status.conditions {
-        body["conditions"] = status.conditions.iter().map(condition_json).collect();
+        body["conditions"] = status.conditions.iter().map(Condition::to_sparse_json).collect();
     }
     json!({"metadata": {"uid": deployment.uid()}, "status": body})
-}
-
-fn condition_json(condition: &Condition) -> Value {
-    let mut json = json!({"type": condition.kind, "status": condition.status});
-    for (field, time) in
-        [("lastTransitionTime", &condition.last_transition_time), ("lastUpdateTime", &condition.last_update_time)]
-    {
-        if let Some(time) = time {
-            json[field] = seconds(time.0);
-        }
-    }
-    for (field, text) in [("reason", &condition.reason), ("message", &condition.message)] {
-        if !text.is_empty() {
-            json[field] = json!(text);
-        }
-    }
-    json
 }

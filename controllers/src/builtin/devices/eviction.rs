@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use quorate_api::placement;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::claims_of;
 use crate::builtin::{look_again_at, reference, seconds, target};
@@ -197,14 +198,15 @@ impl DeviceTaintEviction {
             let gap = if message.is_empty() { "" } else { " " };
             message = format!("{message}{gap}{} evicted since starting the controller.", counted(evicted, "pod"));
         }
-        let status = if reason == "PodsPendingEviction" { "True" } else { "False" };
-        let mut condition = json!({"type": CONDITION, "status": status, "reason": reason, "message": message, "observedGeneration": rule.generation()});
-        let is_same =
-            |old: &Value| condition.as_object().into_iter().flatten().all(|(name, value)| old[name] == *value);
-        if old.is_some_and(is_same) {
+        let status = condition::status(reason == "PodsPendingEviction");
+        let mut condition = condition::new(CONDITION, status, reason, &message, seconds(pass.now));
+        condition["observedGeneration"] = json!(rule.generation());
+
+        let compared = ["type", "status", "reason", "message", "observedGeneration"];
+        if old.is_some_and(|old| compared.iter().all(|name| old[name] == condition[name])) {
             return Plan::nothing();
         }
-        condition["lastTransitionTime"] = seconds(pass.now);
+
         let body = json!({"metadata": {"uid": rule.uid()}, "status": {"conditions": [condition]}});
         let target = Target::cluster(Kind::DeviceTaintRule.resource(), rule.name());
         Plan::of(vec![Action::Patch(Patch { target, subresource: Some("status"), kind: PatchKind::Strategic, body })])
@@ -259,10 +261,9 @@ fn running_pods(cache: &Cache, claim: &ResourceClaim) -> Vec<Arc<Pod>> {
 }
 
 fn deletion(pod: &Pod, now: Timestamp) -> [Action; 3] {
-    let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [{
-        "type": "DisruptionTarget", "status": "True", "reason": "DeletionByDeviceTaintManager",
-        "message": "Device Taint manager: deleting due to NoExecute taint", "lastTransitionTime": seconds(now),
-    }]}});
+    let message = "Device Taint manager: deleting due to NoExecute taint";
+    let why = condition::new("DisruptionTarget", "True", "DeletionByDeviceTaintManager", message, seconds(now));
+    let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [why]}});
     let own = target(Kind::Pod, pod);
     [
         Action::Event(Event::normal(reference(Kind::Pod, pod), "DeviceTaintManagerEviction", "Marking for deletion")),

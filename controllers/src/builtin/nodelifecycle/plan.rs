@@ -78,22 +78,13 @@ fn silence(node: &Node, conditions: &mut Vec<Condition>, now: Timestamp, plan: &
         };
         let heartbeat = current.and_then(|own| own.last_heartbeat_time.clone());
         let heartbeat = heartbeat.or_else(|| node.metadata.creation_timestamp.clone());
-        changed.push(json!({
-            "type": kind,
-            "status": "Unknown",
-            "reason": reason,
-            "message": message,
-            "lastHeartbeatTime": heartbeat.map(|time| seconds(time.0)),
-            "lastTransitionTime": seconds(now),
-        }));
+        let unknown = Condition::new(kind, ("Unknown", reason, message), now);
+        let mut json = unknown.to_json();
+        json["lastHeartbeatTime"] = heartbeat.map(|time| seconds(time.0)).into();
+        changed.push(json);
+
         conditions.retain(|own| own.kind != kind);
-        conditions.push(Condition {
-            kind: kind.to_owned(),
-            status: "Unknown".to_owned(),
-            reason: reason.to_owned(),
-            last_transition_time: Some(Time(now)),
-            ..Condition::default()
-        });
+        conditions.push(unknown);
     }
     if changed.is_empty() {
         return;
@@ -185,9 +176,8 @@ fn is_ready_in_future(pod: &Pod, now: Timestamp) -> bool {
 }
 
 fn unready(pod: &Pod, now: Timestamp) -> [Action; 2] {
-    let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [{
-        "type": "Ready", "status": "False", "lastTransitionTime": seconds(now),
-    }]}});
+    let unready = quorate_api::condition::bare("Ready", "False", seconds(now));
+    let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [unready]}});
     let patch = Action::Patch(Patch {
         target: Target::namespaced(Kind::Pod.resource(), pod.namespace(), pod.name()),
         subresource: Some("status"),

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
 use super::{Observed, Replicated};
-use crate::builtin::{seconds, string_map};
+use crate::builtin::string_map;
 use crate::kind::Kind;
 use crate::objects::{Condition, Pod, Projected, ReplicaStatus, condition};
 
@@ -47,14 +46,8 @@ fn conditions(observed: &Observed, pods: &[Arc<Pod>], now: Timestamp) -> Vec<Con
     let mut conditions: Vec<Condition> = current.iter().filter(|own| own.kind != REPLICA_FAILURE).cloned().collect();
     if let Some(failure) = failure {
         let standing = condition(current, REPLICA_FAILURE).filter(|own| own.reason == failure.reason);
-        conditions.push(standing.cloned().unwrap_or_else(|| Condition {
-            kind: REPLICA_FAILURE.to_owned(),
-            status: "True".to_owned(),
-            reason: failure.reason.to_owned(),
-            message: failure.message.clone(),
-            last_transition_time: Some(Time(now)),
-            ..Condition::default()
-        }));
+        let new = || Condition::new(REPLICA_FAILURE, ("True", failure.reason, &failure.message), now);
+        conditions.push(standing.cloned().unwrap_or_else(new));
     }
     conditions
 }
@@ -71,20 +64,7 @@ pub(super) fn patch(owner: &Replicated, status: &ReplicaStatus) -> Value {
         body["terminatingReplicas"] = json!(terminating);
     }
     if status.conditions != owner.status.conditions {
-        body["conditions"] = status.conditions.iter().map(condition_json).collect();
+        body["conditions"] = status.conditions.iter().map(Condition::to_sparse_json).collect();
     }
     json!({"metadata": {"uid": owner.uid()}, "status": body})
-}
-
-fn condition_json(condition: &Condition) -> Value {
-    let mut json = json!({"type": condition.kind, "status": condition.status});
-    if let Some(time) = &condition.last_transition_time {
-        json["lastTransitionTime"] = seconds(time.0);
-    }
-    for (field, text) in [("reason", &condition.reason), ("message", &condition.message)] {
-        if !text.is_empty() {
-            json[field] = json!(text);
-        }
-    }
-    json
 }

@@ -4,10 +4,9 @@ use quorate_api::name::ObjectKey;
 use serde_json::json;
 
 use super::{at_uid, target};
-use crate::builtin::seconds;
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
-use crate::objects::{Projected, condition};
+use crate::objects::{Condition, Projected, condition};
 use crate::plan::{Action, Patch, PatchKind, Plan};
 
 pub(crate) fn controller() -> Pure {
@@ -42,9 +41,7 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     if condition(&claim.status.conditions, "Unused").is_some_and(|known| known.status == status) {
         return Plan::nothing();
     }
-    let unused = json!({
-        "type": "Unused", "status": status, "reason": reason, "message": message, "lastTransitionTime": seconds(pass.now),
-    });
+    let unused = Condition::new("Unused", (status, reason, message), pass.now).to_json();
     let body = at_uid(claim.as_ref(), json!({"status": {"conditions": [unused]}}));
     let patch = Patch { target: target(claim.as_ref()), subresource: Some("status"), kind: PatchKind::Strategic, body };
     Plan::of(vec![Action::Patch(patch)])

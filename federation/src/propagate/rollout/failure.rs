@@ -3,6 +3,7 @@
 //! kubectl, Flux and Argo CD read a status only once its generation is observed. After a rollback the copies are
 //! healthy, so a status that claims the failed generation must also deny success in every field that these tools read.
 
+use quorate_api::condition;
 use serde_json::{Value, json};
 
 use crate::client::{items, text};
@@ -33,12 +34,8 @@ pub(in crate::propagate) fn without_failure(template: &Template, status: &Value)
 /// `failure` is a message and a time.
 pub(in crate::propagate) fn show_failure(template: &Template, status: &mut Value, failure: Option<(String, String)>) {
     let Some((message, time)) = failure.filter(|_| status.is_object()) else { return };
-    let condition = |kind: &str, value: &str| {
-        json!({
-            "type": kind, "status": value, "reason": "ProgressDeadlineExceeded",
-            "message": format!("{PREFIX}{message}"), "lastTransitionTime": time,
-        })
-    };
+    let message = format!("{PREFIX}{message}");
+    let condition = |kind: &str, value: &str| condition::new(kind, value, "ProgressDeadlineExceeded", &message, &*time);
 
     let mut failed = condition("Stalled", "True");
     match &*template.kind.id {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
+use quorate_api::condition;
 use quorate_env::Clock;
 use serde_json::{Value, json};
 
@@ -56,10 +57,9 @@ impl<A: Copy + Ord> Probes<A> {
 
 pub(super) fn condition(kind: &str, status: bool, reason: &str, message: &str, clock: &Clock) -> Value {
     let now = quorate_api::time::Time::from_timestamp(clock.wall());
-    json!({
-        "type": kind, "status": if status { "True" } else { "False" }, "reason": reason, "message": message,
-        "lastHeartbeatTime": now, "lastTransitionTime": now,
-    })
+    let mut new = condition::new(kind, condition::status(status), reason, message, now);
+    new["lastHeartbeatTime"] = now.into();
+    new
 }
 
 /// Patches one condition of a Node, and returns whether that succeeded.

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_api::condition;
 
 use crate::pod::restart_all;
 use crate::pod::step::{Input, View, Views};
@@ -80,17 +81,16 @@ fn all_restarting(views: &Views<'_>, phase: &str) -> Verdict {
 }
 
 fn condition(input: &Input<'_>, kind: &str, verdict: Verdict, old: &PodStatus) -> PodCondition {
-    let status = if verdict.holds { "True" } else { "False" };
+    let status = condition::status(verdict.holds);
     let before = old.conditions.iter().flatten().find(|condition| condition.type_ == kind);
-    let unchanged = before.filter(|before| before.status == status);
-    let transition = unchanged.and_then(|before| before.last_transition_time.clone());
+    let before = before.map(|before| (&*before.status, before.last_transition_time.as_ref()));
     PodCondition {
         type_: kind.to_owned(),
         status: status.to_owned(),
         reason: verdict.reason.map(str::to_owned),
         message: verdict.message,
         last_probe_time: None,
-        last_transition_time: Some(transition.unwrap_or(Time(input.now))),
+        last_transition_time: Some(condition::transition_time(before, status, Time(input.now))),
         observed_generation: input.pod.metadata.generation,
     }
 }

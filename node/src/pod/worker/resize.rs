@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_api::condition;
 use quorate_api::quota::{Amounts, Side};
 use quorate_node_network::events::Level;
 use tokio::sync::oneshot;
@@ -94,13 +95,14 @@ impl Resize {
         let old: Vec<PodCondition> =
             conditions.extract_if(.., |condition| [PENDING, IN_PROGRESS].contains(&condition.type_.as_str())).collect();
         let condition = |kind: &str, why: Option<(&str, &String)>, observed_generation| {
-            let since = old.iter().find(|old| old.type_ == kind).and_then(|old| old.last_transition_time.clone());
+            let before = old.iter().find(|old| old.type_ == kind);
+            let before = before.map(|before| (&*before.status, before.last_transition_time.as_ref()));
             PodCondition {
                 type_: kind.to_owned(),
                 status: "True".to_owned(),
                 reason: why.map(|(reason, _)| reason.to_owned()),
                 message: why.map(|(_, message)| message.clone()),
-                last_transition_time: since.or(Some(Time(now))),
+                last_transition_time: Some(condition::transition_time(before, "True", Time(now))),
                 last_probe_time: None,
                 observed_generation,
             }

@@ -2,6 +2,7 @@
 //!
 //! A failed expansion never fails a mount: the pod runs with the old size.
 
+use quorate_api::condition;
 use quorate_api::quantity::Quantity;
 use quorate_node_network::events::Level;
 use quorate_reflector::client::{Request, items, text};
@@ -72,9 +73,10 @@ impl Bound {
     fn failed_status(&self, size: &str, error: &PersistentError, now: &str) -> Value {
         let mut conditions = items(&self.claim, "/status/conditions").to_vec();
         let earlier = conditions.iter().position(|own| own["type"] == ERROR).map(|index| conditions.remove(index));
-        let since = earlier.as_ref().map_or(now, |own| text(own, "/lastTransitionTime"));
-        let message = format!("failed to expand pvc with {error}");
-        conditions.push(json!({"type": ERROR, "status": "True", "lastTransitionTime": since, "message": message}));
+        let mut failed = condition::bare(ERROR, "True", now);
+        failed["message"] = json!(format!("failed to expand pvc with {error}"));
+        conditions.push(condition::next(earlier.as_slice(), failed));
+
         let is_withdrawn =
             earlier.is_some() && bytes(text(&self.claim, "/spec/resources/requests/storage")) != bytes(size);
         let is_infeasible = is_withdrawn

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::scheduling::v1beta1::PodGroup;
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::watcher::{self, Event};
+use quorate_api::condition;
 use quorate_env::Backoff;
 use quorate_reflector::client::{Client, Error, Request};
 use serde_json::{Value, json};
@@ -103,8 +104,7 @@ async fn send(client: &Client, request: &Request) -> Result<(), Error> {
 pub(super) fn report(client: &Client, group: PodKey, uid: &str, conditions: &[Condition]) -> BoxFuture<'static, Done> {
     let now = client.now();
     let written = |Condition { kind, status, reason, message }: &Condition| {
-        let status = if *status { "True" } else { "False" };
-        json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": now})
+        condition::new(kind, condition::status(*status), reason, message, &*now)
     };
     let conditions: Vec<Value> = conditions.iter().map(written).collect();
     let patch = json!({"metadata": {"uid": uid}, "status": {"conditions": conditions}});
