@@ -125,7 +125,7 @@ async fn work(server: &Server, term: u64) {
         Box::pin(type_checks::keep(server, &client)),
         ledger_check::keep(server, &fence),
         Box::pin(pod_groups::keep(server, &client)),
-        Box::pin(quorate_apiserver_server::binding_guards::anchors::keep(server)),
+        Box::pin(server.keep_anchors()),
         Box::pin(pod_ranges::keep(server, &client)),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)

@@ -13,6 +13,7 @@
 //! | `registry` | the kinds: defaults, validation, tables, allocations; custom resources |
 //! | `admission` | plugins, policies and webhooks |
 //! | `server` | listeners, the filter chain, verbs, discovery, audit |
+//! | `services` | Quorate's own routes: joining, membership, upgrades, backups, node feeds, resource metrics |
 //!
 //! Flow: `Server::start` → [`founding`] checks this member's settings → the member serves → the leader runs
 //! [`bootstrap`] and [`signers`].

@@ -17,9 +17,9 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_pki::{Pki, client_certificate};
-use quorate_apiserver_server::join::{MemberHooks, STATUS_PATH};
 use quorate_apiserver_server::server::Server;
-use quorate_env::{Scope, blocking};
+use quorate_apiserver_services::join::STATUS_PATH;
+use quorate_env::{Clock, Scope, blocking};
 use quorate_raft_store::MemberId;
 use quorate_reflector::client::{Client, Resource, items, text};
 use quorate_reflector::events::{Event, Recorder, Severity};
@@ -67,20 +67,12 @@ struct Monitor {
     config: Config,
 }
 
-/// Also installs the server's member hooks, in which `member_setup` answers a member that joins by a token.
-pub fn start(
-    config: Config,
-    member_setup: Box<dyn Fn() -> Result<Value, String> + Send + Sync>,
-    server: &Server,
-    pki: &Arc<Pki>,
-    scope: &Scope,
-) -> watch::Receiver<Summary> {
-    let (summaries, summary) = watch::channel(Summary::default());
-    let latest = summary.clone();
-    let clock = server.env().clock.clone();
-    let describe = move |status: &mut Value| latest.borrow().describe(status, clock.wall());
-    server.serve_member(MemberHooks::new(describe, member_setup));
+/// Adds the latest summary to an answer of the status route.
+pub fn describer(summary: watch::Receiver<Summary>, clock: Clock) -> impl Fn(&mut Value) + Send + Sync {
+    move |status| summary.borrow().describe(status, clock.wall())
+}
 
+pub fn start(config: Config, summaries: watch::Sender<Summary>, server: &Server, pki: &Arc<Pki>, scope: &Scope) {
     let client = kube::Client::new(server.in_process(Identity::api_server(), None), "default");
     let monitor = Monitor {
         server: server.clone(),
@@ -95,7 +87,6 @@ pub fn start(
         api_ports::run(server.storage().store().clone(), monitor.silent.subscribe(), server.env().clock.clone());
     scope.spawn_until_cancelled("api-ports", ports);
     scope.spawn_until_cancelled("monitor", monitor.run(summaries, scope.clone()));
-    summary
 }
 
 impl Monitor {

@@ -115,7 +115,7 @@ async fn api_server(words: &[String], env: &Env) -> anyhow::Result<()> {
         advertise: SocketAddr::new(translation.advertise.unwrap_or(local.ip()), local.port()),
         listen: Vec::new(),
     };
-    let member = ControlPlane::start(&flags, membership, prometheus::default_registry(), env).await?;
+    let member = ControlPlane::start(&flags, membership, None, prometheus::default_registry(), env).await?;
 
     let serve = async {
         let mut tls = member.pki.server_config(&[], local.ip())?;

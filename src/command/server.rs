@@ -6,13 +6,13 @@ use anyhow::bail;
 use quorate_apiserver_encryption::Keyring;
 use quorate_env::Env;
 use quorate_operations::kubeconfig;
-use quorate_operations::upgrade::{self, Role};
+use quorate_operations::upgrade::Role;
 
 use crate::command;
 use crate::flags::commands::Server;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, replace, shutdown};
-use crate::run::control_plane::{self, ControlPlane, Membership};
+use crate::run::control_plane::{self, ControlPlane, Membership, Upgrades};
 use crate::run::manifests;
 
 pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
@@ -35,8 +35,8 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         }
         let metrics = prometheus::default_registry().clone();
         let name = membership.name.clone();
-        let control_plane = ControlPlane::start(&flags.api, membership, &metrics, &env).await?;
-        upgrade::member::serve(&control_plane.server, machine, None);
+        let upgrades = Some(Upgrades { machine, own_node: None });
+        let control_plane = ControlPlane::start(&flags.api, membership, upgrades, &metrics, &env).await?;
         let server =
             format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
         let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, None, flags.kubeconfig.as_deref(), &env)?;

@@ -18,7 +18,7 @@ use crate::flags::commands::{Part, RuntimeKind, Up, is_without};
 use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, replace, shutdown};
-use crate::run::control_plane::{ControlPlane, Membership, report_unfinished};
+use crate::run::control_plane::{ControlPlane, Membership, Upgrades, report_unfinished};
 use crate::run::manifests;
 use crate::run::node_agent::{self, Place};
 
@@ -38,10 +38,10 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let env = Env::real();
         let metrics = prometheus::default_registry().clone();
-        let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
         let own_node = has_node(flags)
             .then(|| OwnNode { name: place.name.clone(), keeps_pods: node_agent::keeps_pods(&flags.node) });
-        upgrade::member::serve(&control_plane.server, machine, own_node);
+        let upgrades = Some(Upgrades { machine, own_node });
+        let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, upgrades, &metrics, &env).await?;
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
         let context = flags.name.as_deref();
         let kubeconfig = kubeconfig::admin::write(&control_plane.pki, server, context, Some(&place.kubeconfig), &env)?;

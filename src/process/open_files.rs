@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use quorate_apiserver_server::serve::MAX_CONNECTIONS;
+use quorate_apiserver_server::config::MAX_CONNECTIONS;
 
 /// Containers inherit the limit, and some programs size their tables by it.
 const MOST: u64 = 1 << 20;

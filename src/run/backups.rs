@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -9,12 +10,14 @@ use futures::FutureExt;
 use k8s_openapi::api::core::v1::ObjectReference;
 use prometheus::PullingGauge;
 use quorate_apiserver_pki::identity::Identity;
-use quorate_apiserver_server::backup::history::{DELETION_MARKER, Question, Source};
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::backup::history::{DELETION_MARKER, Question, Source};
 use quorate_backup::{Backups, Config, Freshness, Notice, Offsite, OffsiteConfig, Query, Setup, When};
-use quorate_env::Scope;
+use quorate_env::{Env, Scope};
+use quorate_raft_store::Store;
 use quorate_reflector::client::Client;
 use quorate_reflector::events::{Event, Recorder, Severity};
+use tokio::sync::mpsc;
 
 use crate::flags::backup::continuous::Given;
 use crate::flags::commands::ApiFlags;
@@ -48,6 +51,8 @@ pub(crate) const KEY_FILES: [&str; 4] =
 /// Files that are not configuration.
 const NOT_COPIED: [&str; 2] = ["audit-log-path", "image-archives"];
 const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Further ones are lost, as Events may be.
+const NOTICES_MAX: usize = 64;
 /// Members in successive steps of a rotation have one of these keys in common.
 const WRAPPING_FILES: [&str; 2] = ["peer-ca.key", "peer-ca.next.key"];
 
@@ -128,37 +133,59 @@ pub(super) fn read_pki(directory: &Path) -> anyhow::Result<BTreeMap<String, Stri
     Ok(files)
 }
 
+/// The notices of backups, which wait here until there is an API server to record them.
+pub(crate) struct Notices {
+    received: mpsc::Receiver<Notice>,
+    scope: Scope,
+}
+
 /// A panic in backups is logged, and ends only them.
-pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
-    let (store, env, scope) = (server.storage().store().clone(), server.env().clone(), scope.part("backups"));
-    let client =
-        Client::new(kube::Client::new(server.in_process(Identity::api_server(), None), "default"), env.clone());
-    let events = Recorder::core(client, "quorate-backup").spawn("backup-events", &scope);
-    let member = ObjectReference {
-        kind: Some("Member".to_owned()),
-        namespace: Some("kube-system".to_owned()),
-        name: Some(store.status().name),
-        ..ObjectReference::default()
-    };
-    let notify = move |Notice { destination, problem }| {
-        events.record(match problem {
-            Some(why) => {
-                Event::new(member.clone(), Severity::Warning, "BackupFailing", format!("{destination}: {why}"))
-            }
-            None => Event::new(
-                member.clone(),
-                Severity::Normal,
-                "BackupRecovered",
-                format!("{destination}: it works again"),
-            ),
-        });
-    };
-    let backups = Backups::start(config, store, env, notify, &scope);
-    let offsite = backups.offsite();
-    if let Err(error) = register_metrics(&offsite, &server.settings().metrics) {
+pub(crate) fn start(
+    config: Config,
+    store: &Store,
+    metrics: &prometheus::Registry,
+    env: &Env,
+    scope: &Scope,
+) -> (Arc<Backups>, Notices) {
+    let scope = scope.part("backups");
+    let (sender, received) = mpsc::channel(NOTICES_MAX);
+    let notify = move |notice| drop(sender.try_send(notice));
+    let backups = Backups::start(config, store.clone(), env.clone(), notify, &scope);
+
+    if let Err(error) = register_metrics(&backups.offsite(), metrics) {
         tracing::warn!(%error, "the age of uploads is missing from the metrics");
     }
-    server.serve_history(Source::new(move |Question { patterns, time, with_changes, summary_except }| {
+    (backups, Notices { received, scope })
+}
+
+impl Notices {
+    /// Records each as an Event of this member.
+    pub(crate) fn record(self, server: &Server) {
+        let Self { mut received, scope } = self;
+        let client = kube::Client::new(server.in_process(Identity::api_server(), None), "default");
+        let events =
+            Recorder::core(Client::new(client, server.env().clone()), "quorate-backup").spawn("backup-events", &scope);
+        let member = ObjectReference {
+            kind: Some("Member".to_owned()),
+            namespace: Some("kube-system".to_owned()),
+            name: Some(server.storage().store().status().name),
+            ..ObjectReference::default()
+        };
+
+        scope.spawn_until_cancelled("backup-notices", async move {
+            while let Some(Notice { destination, problem }) = received.recv().await {
+                let (severity, reason, text) = match &problem {
+                    Some(why) => (Severity::Warning, "BackupFailing", why.as_str()),
+                    None => (Severity::Normal, "BackupRecovered", "it works again"),
+                };
+                events.record(Event::new(member.clone(), severity, reason, format!("{destination}: {text}")));
+            }
+        });
+    }
+}
+
+pub(crate) fn history(backups: Arc<Backups>) -> Source {
+    Source::new(move |Question { patterns, time, with_changes, summary_except }| {
         let when = if with_changes { When::Since(time.as_millisecond()) } else { When::At(time.as_millisecond()) };
         let query = Query::new(patterns, when);
         let past = backups.clone().query(match summary_except {
@@ -166,6 +193,5 @@ pub(crate) fn start(config: Config, server: &Server, scope: &Scope) -> Offsite {
             None => query,
         });
         past.map(|past| past.map(|past| (past.from, past.versions)).map_err(|error| format!("{error:#}"))).boxed()
-    }));
-    offsite
+    })
 }

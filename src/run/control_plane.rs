@@ -16,24 +16,28 @@ use quorate_apiserver_registry::settings::Settings;
 use quorate_apiserver_server::binding_guards::GuardMode;
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::{Services, resource_metrics};
 use quorate_apiserver_storage::Storage;
 use quorate_env::{Env, Scope};
 use quorate_node_network::network::reach;
+use quorate_operations::health::Summary;
 use quorate_operations::health::metrics::Member;
 use quorate_operations::migration::first_start;
+use quorate_operations::upgrade::{self, Machine, OwnNode};
 use quorate_operations::virtual_ip::VirtualIp;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::flags::commands::{ApiFlags, BindingGuards, Part, is_without};
 use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{open_files, shutdown, version};
-use crate::run::backups;
 use crate::run::etcd_api::EtcdApi;
+use crate::run::hub_routes::HubRoutes;
 use crate::run::leader_parts::{self, LeaderParts};
 use crate::run::volume_backups::VolumeBackups;
-use crate::run::{health, hub_role, rehearsal};
+use crate::run::{backups, health, hub_role, rehearsal};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -156,6 +160,12 @@ impl Founding {
     }
 }
 
+/// What `quorate upgrade` replaces when it reaches this member.
+pub(crate) struct Upgrades {
+    pub machine: Arc<Machine>,
+    pub own_node: Option<OwnNode>,
+}
+
 /// A running member.
 pub(crate) struct ControlPlane {
     pub server: Server,
@@ -177,6 +187,7 @@ impl ControlPlane {
     pub(crate) async fn start(
         flags: &ApiFlags,
         membership: Membership,
+        upgrades: Option<Upgrades>,
         metrics: &prometheus::Registry,
         env: &Env,
     ) -> anyhow::Result<Self> {
@@ -221,21 +232,38 @@ impl ControlPlane {
             max_connections: open_files::connections(listeners.len())?,
             ..server_config(flags)?
         };
-        let server = Server::start(config, store.clone(), env.clone(), api.clone())?;
+
+        let (backups, notices) = backups::start(backups, &store, metrics, env, &api);
+        let hub = flags.hub.then(|| HubRoutes::new(&store, &pki, env));
+        let volume_backups = (!flags.hub).then(|| VolumeBackups::new(backups.offsite(), &membership.data_dir));
+        let mount = hub.as_ref().map(|hub| hub.mount(&pki)).or_else(|| Some(volume_backups.as_ref()?.mount(&pki)));
+        let (summaries, summary) = watch::channel(Summary::default());
+        let services = Services {
+            process: Some(health::process(flags, &pki, summary, env.clock.clone())),
+            history: Some(backups::history(backups)),
+            upgrades: upgrades
+                .map(|own| upgrade::member::handler(store.clone(), env.clock.clone(), own.machine, own.own_node)),
+            mount: mount.transpose()?,
+            resource_metrics: runs_for_nodes(flags, Part::Metrics),
+        };
+
+        let server = Server::start(config, services.routes(), store.clone(), env.clone(), api.clone())?;
         keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
         if let Some(rehearsal) = flags.backup.rehearsal.clone() {
             rehearsal.start(&server, &api);
         }
         hub_role::bootstrap(&server, flags.hub, &api);
-        start_optional_parts(&server, flags, &api);
-        let volume_backups = VolumeBackups::new(backups::start(backups, &server, &api), &membership.data_dir);
-        start_monitoring(flags, &server, &pki, &membership.data_dir, &api)?;
+        if runs_for_nodes(flags, Part::Metrics) {
+            resource_metrics::grant_readers(&server, &api);
+        }
+        notices.record(&server);
+        start_monitoring(flags, &server, &pki, &membership.data_dir, summaries, &api)?;
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
         serve(&server, &pki, &cluster, &server.settings().served_names, listeners, &serving)?;
         virtual_ip.map_or(Ok(()), |own| own.follow(&store, env, &api))?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
-        let leader = leader_parts::start(flags, &server, &store, &pki, metrics, volume_backups)?;
+        let leader = leader_parts::start(flags, &server, &pki, metrics, hub, volume_backups)?;
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
         let unready_for = flags.shutdown_delay_duration;
         Ok(Self {
@@ -341,6 +369,7 @@ fn server_config(flags: &ApiFlags) -> anyhow::Result<ServerConfig> {
         pod_groups: flags.pod_groups,
         on_delete: flags.hub.then_some(quorate_federation::propagate::inputs::deletion::note_options),
         pod_table_hint: flags.hub.then_some(hub_role::POD_TABLE_HINT),
+        warns_of_unsupported: runs_for_nodes(flags, Part::Scheduler),
         memory_bytes: crate::process::memory_limit::read()?,
         unverified_node_addresses: flags.unverified_node_addresses.clone(),
         binding_guards: match flags.binding_guards {
@@ -354,14 +383,8 @@ fn server_config(flags: &ApiFlags) -> anyhow::Result<ServerConfig> {
 }
 
 /// A hub has no nodes to measure, and its objects may be meant for clusters that are not Quorate.
-fn start_optional_parts(server: &Server, flags: &ApiFlags, scope: &Scope) {
-    let with = |part| !flags.hub && !is_without(&flags.without, part);
-    if with(Part::Metrics) {
-        quorate_apiserver_server::resource_metrics::start(server, scope);
-    }
-    if with(Part::Scheduler) {
-        server.warn_of_unsupported();
-    }
+fn runs_for_nodes(flags: &ApiFlags, part: Part) -> bool {
+    !flags.hub && !is_without(&flags.without, part)
 }
 
 fn start_monitoring(
@@ -369,6 +392,7 @@ fn start_monitoring(
     server: &Server,
     pki: &Arc<Pki>,
     data_dir: &Path,
+    summaries: watch::Sender<Summary>,
     scope: &Scope,
 ) -> anyhow::Result<()> {
     scope.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(pki), server.env().clone()));
@@ -377,8 +401,9 @@ fn start_monitoring(
         pki: Arc::clone(pki),
         data_dir: data_dir.to_owned(),
         snapshot_interval: flags.backup.directories.schedule()?.map(|own| own.every),
-        health: health::start(flags, server, pki, data_dir, scope),
+        health: summaries.subscribe(),
     };
+    health::start(flags, server, pki, data_dir, summaries, scope);
     Ok(member.register(&server.settings().metrics, scope)?)
 }
 
@@ -624,7 +649,8 @@ mod tests {
             listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
         };
         let env = Env::real();
-        let member = ControlPlane::start(&flags.api, membership, &prometheus::Registry::new(), &env).await.unwrap();
+        let member =
+            ControlPlane::start(&flags.api, membership, None, &prometheus::Registry::new(), &env).await.unwrap();
         member.ready().await.unwrap();
         member.api.part("contained").spawn("contained", async { panic!("as this test wants") });
         member.api.child("view").spawn("broken", async { panic!("as this test wants") });

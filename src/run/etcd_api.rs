@@ -1,6 +1,6 @@
 //! etcd's API of a control plane's member, on a port of its own: keys apart from all that the API server keeps.
 
-use quorate_apiserver_server::join;
+use quorate_apiserver_services::join;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
 use quorate_raft_store::etcd::{Etcd, Options};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_server::server::Server;
-use quorate_env::Scope;
+use quorate_apiserver_services::join::MemberProcess;
+use quorate_env::{Clock, Scope};
 use quorate_federation::{cluster, credentials};
 use quorate_operations::health::{self, Config, Hub, Summary};
 use serde_json::{Value, json};
@@ -45,14 +46,19 @@ pub(crate) fn start(
     server: &Server,
     pki: &Arc<Pki>,
     data_dir: &Path,
+    summaries: watch::Sender<Summary>,
     scope: &Scope,
-) -> watch::Receiver<Summary> {
+) {
     let mut settings = flags.told.clone();
     settings.retain(|name, _| SHARED_FLAGS.contains(&name.as_str()));
 
     let hub = flags.hub.then_some(Hub { clusters_path: cluster::PATH, credential_condition: credentials::CONDITION });
     let config = Config { version: version::TEXT, data_dir: data_dir.to_owned(), settings, hub };
-    health::start(config, Box::new(member_setup(flags, pki)), server, pki, scope)
+    health::start(config, summaries, server, pki, scope);
+}
+
+pub(crate) fn process(flags: &ApiFlags, pki: &Pki, summary: watch::Receiver<Summary>, clock: Clock) -> MemberProcess {
+    MemberProcess::new(health::describer(summary, clock), member_setup(flags, pki))
 }
 
 /// What a member that joins by a token gets: the PKI, the shared flags, and the names of the others that were given.

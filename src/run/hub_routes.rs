@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use quorate_apiserver_pki::{Pki, Purpose, Subject};
-use quorate_apiserver_server::mount::{Handler, Mount};
-use quorate_apiserver_server::server::Server;
+use quorate_apiserver_server::call::routes::Alias;
+use quorate_apiserver_services::mount::{Handler, Mount};
+use quorate_env::Env;
 use quorate_federation::fetch::Fetch;
 use quorate_federation::routes::{Call, Routes};
 use quorate_federation::{cluster, credentials, hub};
+use quorate_raft_store::Store;
 
 #[derive(Clone)]
 pub(crate) struct HubRoutes {
@@ -17,24 +19,27 @@ pub(crate) struct HubRoutes {
 }
 
 impl HubRoutes {
-    /// From now on the subresources of Clusters go to whichever member leads.
-    pub(crate) fn mount(server: &Server, pki: &Arc<Pki>) -> anyhow::Result<Self> {
-        let routes = Routes::default();
-        let served = routes.clone();
+    pub(crate) fn new(store: &Store, pki: &Arc<Pki>, env: &Env) -> Self {
+        let (store, pki, env) = (store.clone(), Arc::clone(pki), env.clone());
+        let sign: hub::Sign = Arc::new(move |request, user, group| {
+            let subject = Subject { common_name: user, organization: Some(group) };
+            pki.cluster().sign(request, &subject, Purpose::Client, |_| false, &env).map_err(|error| error.to_string())
+        });
+
+        Self { routes: Routes::default(), sign, feature_level: Arc::new(move || store.feature_level()) }
+    }
+
+    /// The subresources of Clusters go to whichever member leads.
+    pub(crate) fn mount(&self, pki: &Arc<Pki>) -> anyhow::Result<Mount> {
+        let served = self.routes.clone();
         let handler: Handler = Box::new(move |identity, info, request| {
             let quorate_apiserver_pki::identity::Identity { user, uid, groups, extra } = identity;
             let call = Call { user, uid, groups, extra, cluster: info.name.clone(), rest: info.rest.clone(), request };
             served.call(&info.subresource, call)
         });
-        let mount = Mount::new(cluster::GROUP, "clusters", pki, handler)?;
-        server.mount(mount.with_alias(hub::stream_prefix, hub::STREAM_REFUSAL_HINT));
-        let (pki, env) = (Arc::clone(pki), server.env().clone());
-        let sign: hub::Sign = Arc::new(move |request, user, group| {
-            let subject = Subject { common_name: user, organization: Some(group) };
-            pki.cluster().sign(request, &subject, Purpose::Client, |_| false, &env).map_err(|error| error.to_string())
-        });
-        let store = server.storage().store().clone();
-        Ok(Self { routes, sign, feature_level: Arc::new(move || store.feature_level()) })
+
+        let alias = Alias { prefix: hub::stream_prefix, refusal_hint: hub::STREAM_REFUSAL_HINT };
+        Ok(Mount::new(cluster::GROUP, "clusters", pki, handler)?.with_alias(alias))
     }
 
     pub(crate) fn config(&self, client: kube::Client, autoscaled: hub::Autoscaled, fetch: Fetch) -> hub::Config {

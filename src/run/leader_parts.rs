@@ -21,11 +21,10 @@ use self::standby::Warm;
 use crate::flags::commands::{ApiFlags, LoadBalancer, Part, is_without};
 use crate::process::shutdown;
 use crate::run::client_metrics::ClientMetrics;
-use crate::run::control_plane;
-use crate::run::hub_checks;
 use crate::run::hub_metrics::HubMetrics;
 use crate::run::hub_routes::HubRoutes;
 use crate::run::volume_backups::VolumeBackups;
+use crate::run::{control_plane, hub_checks};
 
 const SCHEDULER_USER: &str = "system:kube-scheduler";
 const CONTROLLERS_USER: &str = "system:kube-controller-manager";
@@ -88,10 +87,10 @@ struct Parts {
 pub(crate) fn start(
     flags: &ApiFlags,
     server: &Server,
-    store: &Store,
     pki: &Arc<Pki>,
     metrics: &prometheus::Registry,
-    volume_backups: VolumeBackups,
+    hub: Option<HubRoutes>,
+    volume_backups: Option<VolumeBackups>,
 ) -> anyhow::Result<LeaderParts> {
     let env = server.env();
     let with = |part| !is_without(&flags.without, part);
@@ -107,8 +106,8 @@ pub(crate) fn start(
         hub_metrics: HubMetrics::register(metrics)?,
         is_rehearsal: flags.backup.rehearsal.is_some(),
         cluster_ca_pem: pki.cluster().pem().to_owned(),
-        hub: flags.hub.then(|| HubRoutes::mount(server, pki)).transpose()?,
-        volume_backups: (!flags.hub).then(|| volume_backups.mount(server, pki)).transpose()?,
+        hub,
+        volume_backups,
         without_local_storage: !with(Part::LocalStorage),
         load_balancer_nodes: flags.load_balancer == LoadBalancer::Nodes,
         zone_failover: flags.zone_failover,
@@ -117,7 +116,7 @@ pub(crate) fn start(
         env: env.clone(),
     };
     let scope = Scope::root("leader");
-    let (follower, store) = (scope.clone(), store.clone());
+    let (follower, store) = (scope.clone(), server.storage().store().clone());
     scope.spawn_until_cancelled("follow-leadership", async move { follow(parts, store, follower).await });
     Ok(LeaderParts { scope })
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_pki::identity::Identity;
-use quorate_apiserver_server::mount::{Handler, Mount};
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::mount::{Handler, Mount};
 use quorate_apiserver_storage::fence::Fence;
 use quorate_backup::Offsite;
 use quorate_env::Scope;
@@ -27,8 +27,7 @@ impl VolumeBackups {
         Self { routes: Arc::default(), offsite, scratch: data_dir.join(SCRATCH) }
     }
 
-    /// Not on a hub, which has no volumes and needs the server's one mount for its Clusters.
-    pub(crate) fn mount(self, server: &Server, pki: &Arc<Pki>) -> anyhow::Result<Self> {
+    pub(crate) fn mount(&self, pki: &Arc<Pki>) -> anyhow::Result<Mount> {
         let routes = Arc::clone(&self.routes);
         let handler: Handler = Box::new(move |identity, info, request| {
             Arc::clone(&routes).call(Call {
@@ -40,8 +39,7 @@ impl VolumeBackups {
             })
         });
 
-        server.mount(Mount::new(GROUP, RESOURCE, pki, handler)?);
-        Ok(self)
+        Ok(Mount::new(GROUP, RESOURCE, pki, handler)?)
     }
 
     pub(crate) fn lead(&self, server: &Server, fence: &Fence, scope: &Scope) {

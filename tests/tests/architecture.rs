@@ -15,7 +15,7 @@ const NAMED_BY_GENERATED_CODE: [&str; 2] = ["prost", "tonic_prost"];
 /// Crates that may depend on any other, and that none may depend on.
 const TOP: [&str; 4] = ["quorate-tests", "quorate-bench", "quorate-cost", "quorate-rigs"];
 /// The API server, from the bottom up. Each layer may depend on those before it.
-const LAYERS: [&str; 8] = [
+const LAYERS: [&str; 9] = [
     "quorate-apiserver-storage",
     "quorate-apiserver-pki",
     "quorate-apiserver-outbound",
@@ -23,6 +23,7 @@ const LAYERS: [&str; 8] = [
     "quorate-apiserver-registry",
     "quorate-apiserver-admission",
     "quorate-apiserver-server",
+    "quorate-apiserver-services",
     "quorate-apiserver",
 ];
 /// The exceptions: the first may not depend on the second.

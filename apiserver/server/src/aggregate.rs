@@ -2,12 +2,12 @@
 //!
 //! Each member follows the objects, and looks by itself how each server is and what it serves (`probe`). Discovery and
 //! OpenAPI are answered from those findings (`discovery`), so that only requests for a server's own objects ever wait for
-//! it (`proxy`). The leader writes its findings into the objects (`bootstrap/api_services.rs`).
+//! it (`relay/aggregated.rs`). The leader writes its findings into the objects (`bootstrap/api_services.rs`).
 
-pub(crate) mod discovery;
+pub mod discovery;
+pub mod front_proxy;
 mod metrics;
-mod probe;
-pub(crate) mod proxy;
+pub(crate) mod probe;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,20 +57,20 @@ pub struct ApiService {
     pub is_automatic: bool,
     /// What its status says.
     pub told: Availability,
-    remote: Option<Remote>,
+    pub(crate) remote: Option<Remote>,
 }
 
 /// A server that is looked after for as long as a clone of this lives.
 #[derive(Clone, Debug)]
-struct Remote {
+pub(crate) struct Remote {
     backend: Backend,
     /// None until the first look.
-    finding: watch::Receiver<Option<Finding>>,
+    pub(crate) finding: watch::Receiver<Option<Finding>>,
     look_again: Arc<Notify>,
 }
 
 impl ApiService {
-    fn finding(&self) -> Option<Finding> {
+    pub(crate) fn finding(&self) -> Option<Finding> {
         self.remote.as_ref()?.finding.borrow().clone()
     }
 

@@ -7,7 +7,7 @@
 //! index. The bindings of one member that do meet it are validated in order and committed together by the [`sequencer`],
 //! so that they do not invalidate each other.
 
-pub mod anchors;
+pub(crate) mod anchors;
 mod index;
 mod mirror;
 mod rules;

@@ -1,8 +1,13 @@
-//! One request on its way through the chain.
+//! One request on its way through the chain, and the table of routes that it may take.
+
+pub(crate) mod conversion_replay;
+pub mod routes;
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
+use http::HeaderName;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http_body_util::BodyExt;
@@ -10,32 +15,37 @@ use jiff::Timestamp;
 use quorate_api::codec::MAX_BODY_BYTES;
 use quorate_api::name::GroupResource;
 use quorate_api::query::Query;
-use quorate_api::resource::Verb;
-use quorate_api::route::{Action, PathMethod, RequestInfo};
-use quorate_api::selector::FieldSelector;
+use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
 use quorate_api::validate;
 use quorate_apiserver_admission::Progress;
 use quorate_apiserver_admission::warnings::Warnings;
+use quorate_apiserver_auth::authorize::message;
 use quorate_apiserver_outbound::body::{RequestBody, Unread, no_body};
-use quorate_apiserver_pki::attributes::Attributes;
+use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use quorate_apiserver_pki::identity::{Identity, Peer};
 use quorate_apiserver_storage::fence::Fence;
 
 use crate::audit::Trail;
-use crate::chain::stages::Stages;
+use crate::call::conversion_replay::Conversions;
+use crate::call::routes::Routes;
 use crate::fairness::Class;
 use crate::memory::Account;
+use crate::request::Head;
+use crate::request::stages::Stages;
 use crate::server::Server;
-use crate::verb::write::conversion_replay::Conversions;
 
 /// How much beyond [`MAX_BODY_BYTES`] is read and thrown away, so that the sender gets to see the answer.
 const MAX_DISCARDED_BYTES: usize = 128 << 20;
+pub(crate) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
+/// Longer ids from callers are replaced by one of our own.
+const MAX_AUDIT_ID_BYTES: usize = 64;
 
 /// Everything that a verb may want to know of a request.
 #[derive(Debug)]
 pub struct Call {
     pub server: Server,
+    pub(crate) routes: Arc<Routes>,
     pub info: RequestInfo,
     pub query: Query,
     /// Method, headers and extensions; an upgrade is taken from the extensions.
@@ -56,26 +66,24 @@ pub struct Call {
     pub(crate) class: Option<Arc<Class>>,
 }
 
-/// Among a response's extensions: it goes on for minutes, although its route is not a long-running one.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Lasting;
-
 impl Call {
     /// A request at the start of the chain: nobody's, until it is authenticated.
     pub(crate) fn new(
         server: Server,
+        routes: Arc<Routes>,
         info: RequestInfo,
         query: Query,
         mut parts: Parts,
         body: Unread,
-        audit_id: String,
     ) -> Self {
         Self {
+            audit_id: audit_id(&server, &parts),
             stages: Arc::new(Stages::begin(&server.env().clock)),
             audit: Trail::begin(server.auditor()),
             admission: Progress::default(),
             memory: Account::new(server.memory(), parts.extensions.remove()),
             server,
+            routes,
             info,
             query,
             parts,
@@ -85,7 +93,6 @@ impl Call {
             class: None,
             conversions: Conversions::default(),
             warnings: Warnings::default(),
-            audit_id,
         }
     }
 
@@ -100,6 +107,7 @@ impl Call {
             admission: Progress::default(),
             memory: self.memory.clone(),
             server,
+            routes: Arc::clone(&self.routes),
             info,
             query: Query::default(),
             parts,
@@ -117,35 +125,30 @@ impl Call {
         self.server.env().clock.wall()
     }
 
+    pub(crate) fn head(&self) -> Head<'_> {
+        Head {
+            info: &self.info,
+            query: &self.query,
+            parts: &self.parts,
+            identity: &self.identity,
+            audit_id: &self.audit_id,
+            is_fenced: self.fence.is_some(),
+            legacy_apis: self.server.settings().legacy_apis,
+            definitions: self.server.definitions(),
+        }
+    }
+
     /// What the authorizer is asked about this request.
     pub fn attributes(&self) -> Attributes<'_> {
-        let info = &self.info;
-        let verb = info.action.verb();
-        let lists = matches!(verb, Some(Verb::List | Verb::Watch));
-        let with_selectors = lists || verb == Some(Verb::DeleteCollection);
-        let selector = |name| if with_selectors { self.query.get(name) } else { "" };
-        // Rights to a removed API are nothing upstream, and no rule of audit or denial names one.
-        let (group, version, resource) =
-            match quorate_apiserver_registry::legacy::successor(&info.group, &info.version, &info.resource) {
-                Some(today) if self.server.settings().legacy_apis => {
-                    (&today.group, &today.storage.version, &today.plural)
-                }
-                _ => (&info.group, &info.version, &info.resource),
-            };
-        Attributes {
-            identity: &self.identity,
-            verb: info.action.as_str(),
-            group,
-            version,
-            resource,
-            subresource: &info.subresource,
-            namespace: &info.namespace,
-            // A list or watch of a single object is a question about that object.
-            name: if info.name.is_empty() && lists { only_name(self.query.get("fieldSelector")) } else { &info.name },
-            label_selector: selector("labelSelector"),
-            field_selector: selector("fieldSelector"),
-            path: &info.path,
-            is_resource: info.is_resource,
+        self.head().attributes()
+    }
+
+    /// Roles are written for upstream, where no path gives much away, and many grant all paths. So those of ours that do also
+    /// want the right to resources that would give as much.
+    pub async fn require(&self, right: &Attributes<'_>) -> Result<(), Status> {
+        match self.server.authorizer().authorize(right).boxed().await {
+            Decision::Allow => Ok(()),
+            Decision::Deny { reason } => Err(message::forbidden(right, &reason)),
         }
     }
 
@@ -219,6 +222,14 @@ impl Call {
     }
 }
 
+fn audit_id(server: &Server, parts: &Parts) -> String {
+    let given = parts.headers.get(&AUDIT_ID).and_then(|value| value.to_str().ok());
+    match given {
+        Some(id) if !id.is_empty() && id.len() <= MAX_AUDIT_ID_BYTES => id.to_owned(),
+        _ => server.env().random.uuid().to_string(),
+    }
+}
+
 /// The printable part of what comes before the version, as far as a manager's name may reach.
 fn program(agent: &str) -> String {
     let mut name = String::new();
@@ -229,31 +240,6 @@ fn program(agent: &str) -> String {
         name.push(c);
     }
     name
-}
-
-/// The one object that a field selector leaves, or nothing.
-fn only_name(field_selector: &str) -> &str {
-    let value = field_selector.split(',').find_map(|term| term.trim().strip_prefix("metadata.name="));
-    let name = value.map(|value| value.strip_prefix('=').unwrap_or(value).trim()).unwrap_or_default();
-    let is_path_segment = !matches!(name, "." | "..") && !name.contains(['/', '%', '\\']);
-    // The list's own parser must agree, or a right to one name would open all.
-    let is_selected =
-        || FieldSelector::parse(field_selector).is_ok_and(|own| own.exact_value("metadata.name") == Some(name));
-    if is_path_segment && is_selected() { name } else { "" }
-}
-
-/// Requests that change nothing.
-pub(crate) fn is_read(info: &RequestInfo) -> bool {
-    matches!(
-        info.action,
-        Action::Resource(Verb::Get | Verb::List | Verb::Watch) | Action::Path(PathMethod::Get | PathMethod::Head)
-    )
-}
-
-/// Requests that live as long as their client wants.
-pub(crate) fn is_long_running(info: &RequestInfo) -> bool {
-    info.action == Action::Resource(Verb::Watch)
-        || matches!(info.subresource.as_str(), "attach" | "exec" | "proxy" | "log" | "portforward")
 }
 
 #[cfg(test)]
@@ -272,23 +258,6 @@ mod tests {
             (long.as_str(), &long[..128]),
         ] {
             assert_eq!(program(agent), name);
-        }
-    }
-
-    #[test]
-    fn a_selector_of_one_name_names_it() {
-        for (selector, name) in [
-            ("metadata.name=a", "a"),
-            ("spec.nodeName=n1,metadata.name==a.b", "a.b"),
-            (r"type!=x\,metadata.name=a", ""),
-            ("metadata.name= a", ""),
-            ("metadata.name!=a", ""),
-            ("metadata.namespace=a", ""),
-            ("metadata.name=..", ""),
-            ("metadata.name=a/b", ""),
-            ("", ""),
-        ] {
-            assert_eq!(only_name(selector), name, "{selector}");
         }
     }
 }

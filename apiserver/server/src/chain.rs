@@ -3,15 +3,13 @@
 //! Before the filters: request id, request info, panics become 500, deadline. After them: a `Status` for every refusal,
 //! the audit event, warnings and headers, indentation, compression, metrics, the slow log, and the rest of the body.
 
-pub(crate) mod deadline;
-pub(crate) mod deleted_nodes;
+mod deleted_nodes;
 mod filters;
-pub(crate) mod gate;
+mod gate;
 mod memory;
-pub(crate) mod observe;
-pub(crate) mod revalidate;
-pub(crate) mod slow;
-pub(crate) mod stages;
+mod new_nodes;
+mod observe;
+mod revalidate;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -19,7 +17,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::header::{CONTENT_LENGTH, EXPECT};
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use quorate_api::query::Query;
@@ -27,37 +25,25 @@ use quorate_api::resource::Verb;
 use quorate_api::route::{Action, RequestInfo};
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, RequestBody, Unread};
-use quorate_apiserver_pki::identity::Identity;
-use quorate_apiserver_storage::fence::Fence;
 use tracing::Instrument;
 
-use crate::backup::{SNAPSHOT_PATH, history};
-use crate::call::{Call, Lasting, is_long_running};
+use crate::call::routes::Routes;
+use crate::call::{AUDIT_ID, Call};
 use crate::memory::offload;
+use crate::request::stages::Stage;
+use crate::request::{Lasting, deadline, is_long_running};
 use crate::serve::Seen;
 use crate::server::Server;
 use crate::{compress, pretty, respond, router};
 use filters::Rejection;
 use observe::Observation;
-use stages::Stage;
-
-const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
-/// Longer ids from callers are replaced by one of our own.
-const MAX_AUDIT_ID_BYTES: usize = 64;
-
-/// What only in-process callers can put into a request.
-#[derive(Clone, Debug)]
-pub(crate) struct Trusted {
-    pub(crate) identity: Identity,
-    pub(crate) fence: Option<Fence>,
-}
 
 /// The filter chain. Each step passes the request on or rejects it.
 async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, Rejection> {
     gate::caught_up(call).await?;
     let presented = revalidate::presented(call);
     filters::authenticate(call).await?;
-    call.audit.open(call).await?;
+    call.audit.open(&call.head()).await?;
     deleted_nodes::refuse(call).await?;
     gate::admit_for_recovery(call).await;
     gate::can_judge(call).await?;
@@ -69,8 +55,11 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     let rest = async {
         filters::authorize(call).await?;
         revalidate::start(call, presented);
-        call.server.fairness().admit_event(call)?;
-        crate::verb::write::renewal::capacity::admit_node(call).await?;
+        call.server
+            .fairness()
+            .admit_event(&call.head())
+            .inspect_err(|_shed| call.server.metrics().shed_events.inc())?;
+        new_nodes::admit_node(call).await?;
         Ok(router::dispatch(call).await?)
     };
     // On the heap: in one piece with all steps around it, it is too deep a type for the compiler.
@@ -78,13 +67,12 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     filters::run_in_seat(seat, is_watch, unseat, rest.boxed()).await
 }
 
-pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Response<Body> {
+pub(crate) async fn handle(server: Server, routes: Arc<Routes>, request: Request<RequestBody>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let info = request_info(&parts, &query);
-    let alias_hint = server.mounted().and_then(|mount| mount.rewrite(&info, &mut parts));
+    let alias_hint = routes.rewrite(&info, &mut parts);
     let info = if alias_hint.is_some() { request_info(&parts, &query) } else { info };
-    let audit_id = audit_id(&server, &parts);
     // Streams are passed on as they are, whoever asks, and so are documents for programs.
     let is_pretty = !is_long_running(&info) && !info.path.starts_with("/openapi") && pretty::is_wanted(&parts, &query);
     let is_head = parts.method == Method::HEAD;
@@ -94,7 +82,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let waits_for_us = parts.headers.contains_key(EXPECT);
     let clock = server.env().clock.clone();
     let unread = Unread::new(body);
-    let mut call = Call::new(server, info, query, parts, unread.clone(), audit_id);
+    let mut call = Call::new(server, routes, info, query, parts, unread.clone());
     let observation = Observation::begin(&call);
     let span = observation.span();
     let guarded = AssertUnwindSafe(within_deadline(&mut call)).catch_unwind().instrument(span);
@@ -110,7 +98,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>() {
         seen.note_answer(call.parts.version, response.status());
     }
-    let mut response = call.audit.close(&call, response).await;
+    let mut response = call.audit.close(&call.head(), response).await;
     respond::negotiate_status(&mut response, accept.as_ref());
     finish(&mut response, &mut call);
     let is_own = response.extensions().get::<crate::relay::Relayed>().is_none();
@@ -168,17 +156,8 @@ fn without_body(response: Response<Body>) -> Response<Body> {
     Response::from_parts(parts, Body::empty())
 }
 
-fn audit_id(server: &Server, parts: &http::request::Parts) -> String {
-    let given = parts.headers.get(&AUDIT_ID).and_then(|value| value.to_str().ok());
-    match given {
-        Some(id) if !id.is_empty() && id.len() <= MAX_AUDIT_ID_BYTES => id.to_owned(),
-        _ => server.env().random.uuid().to_string(),
-    }
-}
-
 fn finish(response: &mut Response<Body>, call: &mut Call) {
-    // A snapshot, and a look into the backups, take as long as the store is large.
-    let is_stream = is_long_running(&call.info) || matches!(call.info.path.as_str(), SNAPSHOT_PATH | history::PATH);
+    let is_stream = is_long_running(&call.info) || call.routes.path(&call.info).is_some_and(|route| route.is_stream);
     let is_stream = is_stream || response.extensions().get::<Lasting>().is_some();
     if !is_stream || call.stages.passed(Stage::Authorized).is_none() {
         response.extensions_mut().insert(deadline::ReadWithin(call.server.settings().request_timeout));

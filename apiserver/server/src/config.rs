@@ -13,7 +13,11 @@ use quorate_apiserver_registry::Registry;
 use quorate_apiserver_registry::settings::Settings;
 
 use crate::binding_guards::GuardMode;
-use crate::{audit, chain, fairness, memory};
+use crate::request::deadline;
+use crate::{audit, fairness, memory};
+
+/// The default of [`ServerConfig::max_connections`].
+pub const MAX_CONNECTIONS: u32 = 32_768;
 
 type OnDelete = fn(&mut Object, Option<i64>);
 
@@ -65,6 +69,8 @@ pub struct ServerConfig {
     pub on_delete: Option<OnDelete>,
     /// A warning for clients that list pods as a table, as `kubectl get pods` does.
     pub pod_table_hint: Option<&'static str>,
+    /// Creating something that Quorate's scheduler and nodes do not act on is answered with a warning.
+    pub warns_of_unsupported: bool,
 }
 
 impl Default for ServerConfig {
@@ -85,8 +91,8 @@ impl Default for ServerConfig {
             seats: fairness::DEFAULT_SEATS,
             webhook_budget: admission::DEFAULT_BUDGET,
             audit: None,
-            request_timeout: chain::deadline::DEFAULT,
-            max_connections: crate::serve::MAX_CONNECTIONS,
+            request_timeout: deadline::DEFAULT,
+            max_connections: MAX_CONNECTIONS,
             memory_bytes: memory::DEFAULT_BYTES,
             binding_guards: GuardMode::default(),
             pod_groups: true,
@@ -94,6 +100,7 @@ impl Default for ServerConfig {
             unverified_node_addresses: Vec::new(),
             on_delete: None,
             pod_table_hint: None,
+            warns_of_unsupported: false,
         }
     }
 }

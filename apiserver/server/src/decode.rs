@@ -16,9 +16,9 @@ use quorate_apiserver_registry::delete_options::DeleteOptions;
 use serde_json::Value;
 
 use crate::call::Call;
-use crate::chain::stages::Stage;
 use crate::memory::weight;
-use crate::negotiate::Encoding;
+use crate::negotiate::{Encoding, go_package};
+use crate::request::stages::Stage;
 use type_fields::TypeFields;
 
 /// Reads an object of kind `expected` from a body in the request's encoding. Findings that do not refuse the body
@@ -32,7 +32,7 @@ pub(crate) fn object(call: &Call, body: &[u8], expected: &Gvk, validation: Field
 
 fn note(call: &Call, decoded: Object) -> Result<Object, Status> {
     call.memory.decoded(weight::of_map(decoded.as_map()))?;
-    call.audit.sent_object(call, &decoded);
+    call.audit.sent_object(&call.head(), &decoded);
     call.stages.pass(Stage::Decoded);
     Ok(decoded)
 }
@@ -144,11 +144,6 @@ pub(crate) fn inconvertible(found: &Gvk, expected: &Gvk) -> Option<String> {
     let group = go_package(&wanted.group);
     let Gvk { version, kind, .. } = found;
     Some(format!("converting ({version}.{kind}) to ({group}.{}): unknown conversion", wanted.kind))
-}
-
-/// A group's short name, as in upstream's code.
-pub(crate) fn go_package(group: &str) -> &str {
-    group.split('.').next().filter(|name| !name.is_empty()).unwrap_or("core")
 }
 
 /// The answer to an object that is none of the kind.

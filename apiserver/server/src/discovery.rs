@@ -4,18 +4,18 @@
 
 mod aggregated;
 mod legacy;
+pub(crate) mod openapi;
 
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
-use quorate_apiserver_pki::hex;
-use sha2::{Digest, Sha512};
 
 use crate::aggregate::discovery::Form;
 use crate::call::Call;
 use crate::negotiate::{self, Encoding};
-use crate::{resource_metrics, respond};
+use crate::respond;
+use crate::respond::hash;
 
 /// Group, version and kind.
 const AGGREGATED: [&str; 3] = ["apidiscovery.k8s.io", "v2", "APIGroupDiscoveryList"];
@@ -63,8 +63,18 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
 fn groups(call: &Call) -> serde_json::Value {
     let mut list = legacy::groups(&call.server.registry());
     call.server.aggregator().list(&mut list["groups"], Form::Legacy);
-    resource_metrics::list_group(&call.server, &mut list["groups"], Form::Legacy);
+    list_routed(call, &mut list["groups"], Form::Legacy);
     list
+}
+
+/// Adds the groups of the route table to a list of groups. Returns whether there were any.
+fn list_routed(call: &Call, groups: &mut serde_json::Value, form: Form) -> bool {
+    let Some(groups) = groups.as_array_mut() else { return false };
+    let before = groups.len();
+
+    let served = call.routes.groups.iter().filter(|group| group.is_served(&call.server));
+    groups.extend(served.map(|group| (group.entry)(form)));
+    groups.len() > before
 }
 
 /// A group of which other servers serve versions.
@@ -81,7 +91,7 @@ fn aggregated_answer(call: &Call, encoding: Encoding, list: &aggregated::List<'_
     let mut document = serde_json::to_value(list).map_err(Status::internal)?;
     if call.info.path.starts_with("/apis") {
         let has_remotes = call.server.aggregator().list(&mut document["items"], Form::Aggregated);
-        if resource_metrics::list_group(&call.server, &mut document["items"], Form::Aggregated) || has_remotes {
+        if list_routed(call, &mut document["items"], Form::Aggregated) || has_remotes {
             tag = hash(document.to_string().as_bytes());
         }
     }
@@ -92,9 +102,4 @@ fn aggregated_answer(call: &Call, encoding: Encoding, list: &aggregated::List<'_
     response.headers_mut().insert(CONTENT_TYPE, media_type.parse().map_err(Status::internal)?);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
     respond::tagged(&call.parts.headers, &tag, response)
-}
-
-/// A document's fingerprint, for ETags and hashed URLs.
-pub(crate) fn hash(bytes: &[u8]) -> String {
-    hex(&Sha512::digest(bytes)).to_uppercase()
 }

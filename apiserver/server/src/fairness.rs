@@ -17,7 +17,7 @@ mod turnstile;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, RETRY_AFTER};
@@ -33,7 +33,7 @@ use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use tokio::sync::oneshot;
 
-use crate::call::Call;
+use crate::request::Head;
 use crate::respond;
 use cost::{Costs, Likeness, Stopwatch};
 use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};
@@ -106,47 +106,54 @@ impl Fairness {
     }
 
     /// Refuses the write of an Event if the member is busy and has had very many.
-    pub(crate) fn admit_event(&self, call: &Call) -> Result<(), Status> {
+    pub(crate) fn admit_event(&self, head: &Head<'_>) -> Result<(), Status> {
         const MESSAGE: &str = "the member is busy, and sheds Events first; send fewer of them, or try again later";
-        let info = &call.info;
+        let info = head.info;
         let is_event = info.resource == "events" && matches!(info.group.as_str(), "" | "events.k8s.io");
         let is_write = matches!(info.action.verb(), Some(Verb::Create | Verb::Patch | Verb::Update));
         if !is_event || !is_write || self.events.lock().admits(self.clock.now()) {
             return Ok(());
         }
-        call.server.metrics().shed_events.inc();
         Err(Status::too_many_requests(MESSAGE, events::RETRY_AFTER_SECONDS))
     }
 
-    /// Waits for the request's turn, and notes its class in `call`.
-    pub(crate) async fn enter(self: &Arc<Self>, call: &mut Call, deadline: Duration) -> Result<Seat, TooMany> {
+    pub(crate) fn classify(&self, head: &Head<'_>) -> Classified {
         let rules = self.objects.rules();
-        let class = rules.classify(&call.attributes());
-        call.class = Some(Arc::clone(&class));
+        Classified { class: rules.classify(&head.attributes()), rules }
+    }
+
+    /// Waits for the request's turn. `connections` counts those that are open on this member.
+    pub(crate) async fn enter(
+        self: &Arc<Self>,
+        head: &Head<'_>,
+        Classified { class, rules }: Classified,
+        connections: &AtomicU64,
+        deadline: Duration,
+    ) -> Result<Seat, TooMany> {
         if class.turns.is_some() {
             self.sample_run_queue().await;
         }
-        let flow = class.flow(&call.identity, &call.info.namespace);
-        let likeness = Likeness::of(flow, call);
-        let announced = call.parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let flow = class.flow(head.identity, &head.info.namespace);
+        let likeness = Likeness::of(flow, head);
+        let announced = head.parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let mut seat = Seat {
             fairness: Arc::clone(self),
             class,
             ticket: None,
             likeness,
             expected: self.costs.expected(likeness, announced.unwrap_or(0)),
-            scans: matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch | Verb::DeleteCollection)),
+            scans: matches!(head.info.action.verb(), Some(Verb::List | Verb::Watch | Verb::DeleteCollection)),
             busy: Duration::ZERO,
             waited: Duration::ZERO,
             since: self.clock.now(),
             stage: Stage::Queued,
         };
         seat.class.metrics.queued.inc();
-        let request = Request { flow, cost: seat.expected, is_own: call.fence.is_some() };
-        let outcome = match self.arrive(&rules, &mut seat, request, call) {
+        let request = Request { flow, cost: seat.expected, is_own: head.is_fenced };
+        let outcome = match self.arrive(&rules, &mut seat, request, head) {
             Arrival::Decided(outcome) => outcome,
             Arrival::Queued(verdict) => {
-                match self.clock.timeout(longest_wait(call, &seat.class, deadline), verdict).await {
+                match self.clock.timeout(longest_wait(head, &seat.class, deadline), verdict).await {
                     Ok(Ok(outcome)) => outcome,
                     Ok(Err(_)) | Err(_) => Err(Shed::TimeOut),
                 }
@@ -157,7 +164,7 @@ impl Fairness {
             Ok(()) => Ok(seat),
             Err(_shed) => {
                 let backlog = self.seating.lock().dispatcher.backlog(&seat.class.level, flow);
-                let nodes = call.identity.node_name().map_or(0, |_| call.server.connections().load(Ordering::Relaxed));
+                let nodes = head.identity.node_name().map_or(0, |_| connections.load(Ordering::Relaxed));
                 Err(TooMany { backlog: backlog.max(Duration::from_millis(nodes * NODE_RETRY_MILLISECONDS_EACH)) })
             }
         }
@@ -179,11 +186,11 @@ impl Fairness {
         seating.tell(verdicts, &self.clock);
     }
 
-    fn arrive(&self, rules: &Arc<Rules>, seat: &mut Seat, request: Request, call: &Call) -> Arrival {
+    fn arrive(&self, rules: &Arc<Rules>, seat: &mut Seat, request: Request, head: &Head<'_>) -> Arrival {
         if seat.class.turns.is_none() {
             return Arrival::Decided(Ok(()));
         }
-        let listed = Listed::of(call, &seat.class);
+        let listed = Listed::of(head, &seat.class, self.clock.wall());
         let mut seating = self.seating.lock();
         if !Arc::ptr_eq(&seating.rules, rules) {
             seating.rules = Arc::clone(rules);
@@ -205,9 +212,15 @@ impl Fairness {
     }
 }
 
-fn longest_wait(call: &Call, class: &Class, deadline: Duration) -> Duration {
-    let waits_for_deadline = call.query.has("timeout") || call.fence.is_some() || &*class.level == ADMINISTRATORS;
+fn longest_wait(head: &Head<'_>, class: &Class, deadline: Duration) -> Duration {
+    let waits_for_deadline = head.query.has("timeout") || head.is_fenced || &*class.level == ADMINISTRATORS;
     if waits_for_deadline { deadline / QUEUED_PART } else { QUEUED_MAX.min(deadline / QUEUED_PART) }
+}
+
+/// A request's class, with the rules that gave it.
+pub(crate) struct Classified {
+    pub(crate) class: Arc<Class>,
+    rules: Arc<Rules>,
 }
 
 enum Arrival {

@@ -45,7 +45,7 @@ pub(crate) fn handle(call: &Call, probe: &'static str) -> Response<Body> {
     respond::text(code, text)
 }
 
-pub(crate) fn is_ready(call: &Call) -> bool {
+pub fn is_ready(call: &Call) -> bool {
     checks(call, "readyz").iter().all(|check| check.failure.is_none())
 }
 

@@ -12,7 +12,7 @@ use quorate_apiserver_outbound::body::{Body, BoxError, request_body};
 use quorate_apiserver_pki::identity::{self, Identity};
 use quorate_apiserver_storage::fence::Fence;
 
-use crate::chain::Trusted;
+use crate::request::Trusted;
 use crate::server::Server;
 
 pub(crate) const API_SERVER_AGENT: &str = "kube-apiserver";
@@ -27,8 +27,16 @@ pub struct InProcess {
     agent: HeaderValue,
 }
 
+impl Server {
+    /// A service for parts in the same process, acting as `identity`: no socket, no TLS. With a fence their writes
+    /// commit only while this member leads in the fence's term.
+    pub fn in_process(&self, identity: Identity, fence: Option<Fence>) -> InProcess {
+        InProcess::new(self.clone(), identity, fence)
+    }
+}
+
 impl InProcess {
-    pub(crate) fn new(server: Server, identity: Identity, fence: Option<Fence>) -> Self {
+    fn new(server: Server, identity: Identity, fence: Option<Fence>) -> Self {
         let agent = HeaderValue::from_str(agent(&identity));
         let agent = agent.unwrap_or_else(|_unprintable| HeaderValue::from_static(API_SERVER_AGENT));
         Self { server, trusted: Trusted { identity, fence }, agent }

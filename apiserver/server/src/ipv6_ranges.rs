@@ -9,15 +9,15 @@ use quorate_apiserver_registry::pod_cidr::PodNetwork;
 use quorate_apiserver_registry::settings::Settings;
 use serde_json::{Value, json};
 
-#[derive(Clone, Copy)]
-pub(crate) struct Ipv6Ranges {
+#[derive(Clone, Copy, Debug)]
+pub struct Ipv6Ranges {
     ipv4: PodNetwork,
     ipv6: Ipv6Net,
     is_only: bool,
 }
 
 impl Ipv6Ranges {
-    pub(crate) fn of(cluster: &Settings) -> Option<Self> {
+    pub fn of(cluster: &Settings) -> Option<Self> {
         let families = cluster.pod_families;
         Some(Self { ipv4: cluster.pod_network, ipv6: families.ipv6()?, is_only: families.ipv6_only().is_some() })
     }
@@ -28,7 +28,7 @@ impl Ipv6Ranges {
     }
 
     /// The `spec.podCIDR` of the node that has reserved `range`.
-    pub(crate) fn first_of(self, range: Ipv4Net) -> IpNet {
+    pub fn first_of(self, range: Ipv4Net) -> IpNet {
         self.ipv4.ipv6_range(self.ipv6, range).filter(|_| self.is_only).map_or(range.into(), IpNet::V6)
     }
 

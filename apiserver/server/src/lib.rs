@@ -1,8 +1,9 @@
 //! Serves the API: HTTP → filter chain → router → verb → registry row → one transaction; and the way back, with reads,
 //! lists and watches as slices of stored bytes.
 //!
-//! It knows all layers below it, and nothing of what the leader bootstraps. Start at [`server::Server`], then `chain.rs`
-//! (the path of every request, in order), then one verb in `verb/`.
+//! It knows all layers below it, and nothing of what the leader bootstraps or of Quorate's own services, which it is given
+//! as a table ([`call::routes`]). Start at [`server::Server`], then `chain.rs` (the path of every request, in order), then
+//! one verb in `verb/`.
 //!
 //! Flow: `serve` or `inprocess` → `chain::handle` → `router::dispatch` → `verb/create.rs` … → `verb/write.rs` (defaults,
 //! admission, strategy, validation, guards) → storage. Reads: `verb/list.rs`, `verb/watch.rs` → `verb/walk.rs` →
@@ -31,15 +32,32 @@
 //! - A binding is committed exactly if anti-affinity and hard spread allow it at that moment, and a gang's bindings all or
 //!   none (`binding_guards.rs`, `tests/it/binding_guards.rs`).
 //! - A stream ends when its credentials or its rights do (`chain/revalidate.rs`, `tests/it/revocation.rs`).
-//! - No machine joins under the name of a node that is Ready (`join.rs`).
 //!
 //! Bounds: requests in flight and in queues in `fairness/rules.rs`; bodies [`quorate_api::codec::MAX_BODY_BYTES`]; connections, streams
 //! and timeouts in `serve.rs`; lists in `verb/list.rs`; conflicts in `verb/write/conflict_retry.rs`.
+//!
+//! # Module order
+//! A module imports only from the lines above its own. Up to line 5 none knows the server, and only `call` and later
+//! ones know a `Call`. The one way back up is `Server::handle`, which `start` connects to the chain.
+//! 1. `request`, `revocation`, `memory`, `negotiate`, `binding_guards`, `renewals`, `scale`, `ipv6_ranges`, `unsupported`
+//! 2. `audit`, `respond`, `pretty`
+//! 3. `fairness`, `openapi`, `present`
+//! 4. `aggregate`, `compress`, `config`
+//! 5. `metrics`
+//! 6. `server`
+//! 7. `call`, `serve`, `inprocess`, `convert_on_read`, `ledger_check`
+//! 8. `decode`, `loopback`, `relay`, `socket`, `health`, `zpages`
+//! 9. `admit`
+//! 10. `verb`
+//! 11. `subresource`, `review`, `components`, `discovery`
+//! 12. `paths`
+//! 13. `router`
+//! 14. `chain`
+//! 15. `start`
 
 mod admit;
 pub mod aggregate;
 pub mod audit;
-pub mod backup;
 pub mod binding_guards;
 pub mod call;
 mod chain;
@@ -50,36 +68,31 @@ pub mod convert_on_read;
 mod decode;
 mod discovery;
 mod fairness;
-mod health;
+pub mod health;
 pub mod inprocess;
-mod ipv6_ranges;
-pub mod join;
+pub mod ipv6_ranges;
 pub mod ledger_check;
 pub mod loopback;
-mod membership;
-mod memory;
+pub mod memory;
 pub mod metrics;
-pub mod mount;
 pub mod negotiate;
-mod node_feed;
-mod node_tunnel;
 mod openapi;
 mod paths;
-mod pod_ranges;
-mod podpeers;
-mod present;
+pub mod present;
 mod pretty;
-mod relay;
-pub mod resource_metrics;
+pub mod relay;
+mod renewals;
+pub mod request;
 pub mod respond;
 pub mod review;
-mod router;
+pub mod revocation;
+pub mod router;
+mod scale;
 pub mod serve;
 pub mod server;
 mod socket;
+mod start;
 mod subresource;
 mod unsupported;
-pub mod upgrade;
 pub mod verb;
-mod watch;
 mod zpages;

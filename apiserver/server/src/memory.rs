@@ -8,6 +8,7 @@
 //! one request holds. The rule for callers: charge before allocating, and never wait while holding much that is uncharged.
 
 mod account;
+pub(crate) mod footprint;
 mod frames;
 mod ledger;
 pub(crate) mod offload;
@@ -28,8 +29,9 @@ use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_env::unauthenticated::Unauthenticated;
 
-pub(crate) use account::{Account, WAIT, head_bytes};
-pub(crate) use frames::{Charged, attach, metered};
+pub(crate) use account::{Account, STREAM_WINDOW_BYTES, WAIT, head_bytes};
+pub(crate) use frames::metered;
+pub use frames::{Charged, attach};
 pub(crate) use ledger::{Payer, Tier};
 pub(crate) use pool::{Charge, Pool};
 

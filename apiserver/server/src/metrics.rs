@@ -6,12 +6,14 @@ mod validation;
 
 use prometheus::{Encoder, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Registry, TextEncoder};
 use quorate_apiserver_outbound::Outbound;
+use quorate_apiserver_registry::custom::catalog::Definitions;
 use quorate_apiserver_registry::custom::conversion::Converter;
+use quorate_apiserver_storage::Storage;
 use quorate_apiserver_storage::metrics::{Maker, MetricsError};
-use quorate_env::Env;
+use quorate_env::{Clock, Env};
 
 use crate::aggregate;
-use crate::server::Server;
+use crate::memory::Budget;
 pub(crate) use component::Component;
 use storage::StorageMetrics;
 use validation::ValidationMetrics;
@@ -78,6 +80,17 @@ pub struct Metrics {
     panics: IntCounter,
     /// Series are made anew for a scrape, and another must not find them missing.
     gathering: parking_lot::Mutex<()>,
+}
+
+/// What is measured at each scrape.
+pub(crate) struct Subjects<'a> {
+    /// The answer of `/version`.
+    pub(crate) version: serde_json::Value,
+    pub(crate) storage: &'a Storage,
+    pub(crate) definitions: &'a Definitions,
+    pub(crate) memory: &'a Budget,
+    pub(crate) aggregator: &'a aggregate::Aggregator,
+    pub(crate) clock: &'a Clock,
 }
 
 impl Metrics {
@@ -153,15 +166,20 @@ impl Metrics {
     }
 
     /// The metrics of the process, or of one of its components, in Prometheus' text format.
-    pub(crate) async fn text(&self, server: &Server, component: Option<Component>) -> Result<Vec<u8>, MetricsError> {
-        let version = crate::paths::version(server);
-        self.build.with_label_values(&BUILD.map(|(_, field)| version[field].as_str().unwrap_or_default())).set(1);
-        let of_store = server.storage().store().metrics().gather();
-        self.storage.refresh(server, &of_store).await;
+    pub(crate) async fn text(
+        &self,
+        subjects: Subjects<'_>,
+        component: Option<Component>,
+    ) -> Result<Vec<u8>, MetricsError> {
+        self.build
+            .with_label_values(&BUILD.map(|(_, field)| subjects.version[field].as_str().unwrap_or_default()))
+            .set(1);
+        let of_store = subjects.storage.store().metrics().gather();
+        self.storage.refresh(&subjects, &of_store).await;
         let _alone = self.gathering.lock();
         self.panics.inc_by(quorate_env::scope::panics().saturating_sub(self.panics.get()));
-        server.memory().publish();
-        self.aggregator.show(&server.aggregator().all());
+        subjects.memory.publish();
+        self.aggregator.show(&subjects.aggregator.all());
         let mut out = Vec::new();
         let mut families = self.registry.gather();
         families.extend(of_store);

@@ -1,6 +1,7 @@
 //! In which form an answer is wanted, and in which one a body came.
 
 pub(crate) mod accept;
+pub(crate) mod yaml;
 
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
@@ -94,7 +95,7 @@ impl Encoding {
     pub fn encode(self, object: &Value) -> Result<Vec<u8>, Status> {
         match self {
             Self::Json => Ok(json::encode_canonical(object)),
-            Self::Yaml => Ok(crate::present::yaml::document(object)),
+            Self::Yaml => Ok(yaml::document(object)),
             Self::Cbor => Ok(cbor::encode(object)),
             Self::Protobuf => {
                 let (version, kind) = (object["apiVersion"].as_str(), object["kind"].as_str().unwrap_or_default());
@@ -195,7 +196,7 @@ pub(crate) fn check_number(headers: &HeaderMap, resource: &Resource, is_list: bo
         (Some([.., wanted @ "PartialObjectMetadataList"]), false) => (wanted, "not a list", &resource.kind),
         _ => return Ok(()),
     };
-    let package = crate::decode::go_package(&resource.storage.group);
+    let package = go_package(&resource.storage.group);
     let message = format!("you requested {wanted}, but the requested object is {what} (*{package}.{kind})");
     Err(Status::failure(Reason::NotAcceptable, message))
 }
@@ -203,6 +204,11 @@ pub(crate) fn check_number(headers: &HeaderMap, resource: &Resource, is_list: bo
 /// The type without its parameters.
 pub fn media_type(text: &str) -> &str {
     text.split(';').next().unwrap_or_default().trim()
+}
+
+/// A group's short name, as in upstream's code.
+pub(crate) fn go_package(group: &str) -> &str {
+    group.split('.').next().filter(|name| !name.is_empty()).unwrap_or("core")
 }
 
 #[cfg(test)]

@@ -21,31 +21,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, CACHE_CONTROL, EXPIRES, LOCATION, VARY};
-use http::{HeaderValue, Response, StatusCode};
-use jiff::SignedDuration;
+use http::HeaderValue;
 use quorate_api::level::{MAJOR, MINOR};
-use quorate_api::status::Status;
-use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::{Registry, Row};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::call::Call;
-use crate::discovery::hash;
 use crate::negotiate::{JSON, accept};
-use crate::{present, respond};
+use crate::respond::hash;
 pub(crate) use converted::Converted;
 pub(crate) use foreign::Foreign;
 use pieces::Frame;
 
-const V2_PATH: &str = "/openapi/v2";
-const V3_ROOT: &str = "/openapi/v3";
-/// How long clients may keep a document that they asked for by its hash.
-const HASHED_LIFETIME: SignedDuration = SignedDuration::from_hours(365 * 24);
+pub(crate) const V3_ROOT: &str = "/openapi/v3";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Dialect {
+pub(crate) enum Dialect {
     V2,
     V3,
 }
@@ -53,7 +44,7 @@ enum Dialect {
 impl Dialect {
     /// The media type of the answer. Most clients ask for protobuf by an older name with an `@`, which is none that they
     /// could read in an answer.
-    fn negotiate(self, accept: Option<&HeaderValue>) -> Option<&'static str> {
+    pub(crate) fn negotiate(self, accept: Option<&HeaderValue>) -> Option<&'static str> {
         let protobuf = match self {
             Self::V2 => "application/com.github.proto-openapi.spec.v2.v1.0+protobuf",
             Self::V3 => "application/com.github.proto-openapi.spec.v3.v1.0+protobuf",
@@ -81,9 +72,9 @@ impl Dialect {
 
 /// The parts of the API that have a document of v3 each, by path: `apis/apps/v1` with its rows; `apis/apps`, `version`
 /// and the like with none.
-type Sections = BTreeMap<String, Vec<Arc<Row>>>;
+pub(crate) type Sections = BTreeMap<String, Vec<Arc<Row>>>;
 
-fn sections(registry: &Registry) -> Sections {
+pub(crate) fn sections(registry: &Registry) -> Sections {
     let mut sections: Sections = routes::FIXED.iter().map(|fixed| (fixed.path.to_owned(), Vec::new())).collect();
     for row in registry.rows() {
         let group = &row.resource.group;
@@ -97,57 +88,11 @@ fn sections(registry: &Registry) -> Sections {
     sections
 }
 
-pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
-    call.server.learn_definitions().await?;
-    let mut sections = sections(&call.server.registry());
-    let commit = &call.server.settings().git_commit;
-    let (dialect, path) = match call.info.path.as_str() {
-        V2_PATH => (Dialect::V2, ""),
-        V3_ROOT => {
-            return Ok(respond::json(StatusCode::OK, &call.server.aggregator().openapi_v3(index(commit, &sections))));
-        }
-        other => match other.strip_prefix(V3_ROOT).and_then(|rest| rest.strip_prefix('/')) {
-            Some(path) => (Dialect::V3, path),
-            None => return Ok(respond::unknown_path()),
-        },
-    };
-    sections.retain(|name, _| dialect == Dialect::V2 || name == path);
-    let converted = call.server.aggregator().converted(&call.info.path);
-    if sections.is_empty() && converted.is_none() {
-        return Response::builder().status(StatusCode::NOT_FOUND).body(Body::empty()).map_err(Status::internal);
-    }
-    let Some(media_type) = dialect.negotiate(call.parts.headers.get(ACCEPT)) else {
-        let refusal = Response::builder().status(StatusCode::NOT_ACCEPTABLE).header(VARY, "Accept");
-        return refusal.body(Body::empty()).map_err(Status::internal);
-    };
-    let foreign = if dialect == Dialect::V2 { call.server.aggregator().openapi_v2() } else { Vec::new() };
-    let own =
-        converted.as_ref().map_or_else(|| fingerprint(commit, path, sections.values().flatten()), |it| it.tag.clone());
-    let current = foreign.iter().fold(own, |sum, other| hash((sum + &other.tag).as_bytes()));
-    let asked = if dialect == Dialect::V3 { call.query.get("hash") } else { "" };
-    if !asked.is_empty() && asked != current {
-        let mut moved = respond::bytes(StatusCode::MOVED_PERMANENTLY, media_type, "");
-        moved.headers_mut().insert(LOCATION, hashed_url(path, &current).parse().map_err(Status::internal)?);
-        return respond::tagged(&http::HeaderMap::new(), &current, moved);
-    }
-    let slices = match converted {
-        Some(converted) => vec![converted.encoded(media_type)],
-        None => call.server.openapi().get(dialect, media_type, sections, foreign).await,
-    };
-    let mut response = present::typed(Body::slices(slices), media_type);
-    if !asked.is_empty() {
-        let expires = (call.now() + HASHED_LIFETIME).strftime("%a, %d %b %Y %T GMT").to_string();
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
-        response.headers_mut().insert(EXPIRES, expires.parse().map_err(Status::internal)?);
-    }
-    respond::tagged(&call.parts.headers, &current, response)
-}
-
-fn hashed_url(path: &str, fingerprint: &str) -> String {
+pub(crate) fn hashed_url(path: &str, fingerprint: &str) -> String {
     format!("{V3_ROOT}/{path}?hash={fingerprint}")
 }
 
-fn index(commit: &str, sections: &Sections) -> Value {
+pub(crate) fn index(commit: &str, sections: &Sections) -> Value {
     let entries = sections.iter().map(|(path, rows)| {
         (path, json!({"serverRelativeURL": hashed_url(path, &fingerprint(commit, path, rows.iter()))}))
     });
@@ -156,7 +101,7 @@ fn index(commit: &str, sections: &Sections) -> Value {
 
 /// Changes whenever the document would, without making it: it depends on the rows, and on the build that its schemas were
 /// compiled into.
-fn fingerprint<'a>(commit: &str, path: &str, rows: impl Iterator<Item = &'a Arc<Row>>) -> String {
+pub(crate) fn fingerprint<'a>(commit: &str, path: &str, rows: impl Iterator<Item = &'a Arc<Row>>) -> String {
     let facts = |row: &'a Arc<Row>| {
         let (of, definition) = (&row.resource, row.custom.as_ref().map(|custom| custom.identity()));
         (&row.api_version, &of.plural, &of.list_kind, &of.subresources, definition)
@@ -197,7 +142,7 @@ pub(crate) struct Documents(Arc<Mutex<Frames>>);
 type Frames = BTreeMap<String, (Vec<String>, Frame)>;
 
 impl Documents {
-    async fn get(
+    pub(crate) async fn get(
         &self,
         dialect: Dialect,
         media_type: &'static str,

@@ -2,20 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use futures::FutureExt;
 use http::{Response, StatusCode};
 use quorate_api::level::{self, MAJOR, MINOR};
 use quorate_api::status::Status;
-use quorate_apiserver_auth::authorize::message;
 use quorate_apiserver_outbound::body::Body;
-use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use quorate_apiserver_pki::keys::PublicKey;
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::metrics::Component;
+use crate::metrics::{Component, Subjects};
 use crate::server::Server;
-use crate::{backup, discovery, health, join, membership, openapi, respond, zpages};
+use crate::{discovery, health, respond, zpages};
 
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -25,7 +22,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
     match first {
         "healthz" => Ok(health::handle(call, "healthz")),
         "livez" => Ok(health::handle(call, "livez")),
-        "readyz" => Ok(join::probes::advise(call, health::handle(call, "readyz"))),
+        "readyz" => Ok(readiness(call)),
         "" => Ok(index(call)),
         "version" | ".well-known" | "openid" if call.parts.method != http::Method::GET => {
             Err(crate::verb::not_allowed())
@@ -35,7 +32,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         }
         "version" => Err(Status::unknown_resource()),
         "statusz" if path == "/statusz" => zpages::status(call),
-        "debug" => Ok(call.server.fairness().dump(call)),
+        "debug" => Ok(call.server.fairness().dump(&call.head())),
         "flagz" if path == "/flagz" => zpages::flags(call),
         "metrics" if path == "/metrics/slis" => {
             Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, health::indicators(call)))
@@ -44,33 +41,25 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         ".well-known" if path.trim_end_matches('/') == "/.well-known/openid-configuration" => issuer(call),
         "openid" if path.trim_end_matches('/') == "/openid/v1/jwks" => token_keys(call),
         "api" | "apis" => discovery::handle(call).await,
-        "openapi" => openapi::handle(call).await,
-        "quorate" if path == join::STATUS_PATH => join::status(call),
-        "quorate" if path == backup::SNAPSHOT_PATH => backup::snapshot(call).await,
-        "quorate" if path == backup::history::PATH => backup::history::handle(call).await,
-        "quorate" if path == crate::pod_ranges::PATH => crate::pod_ranges::handle(call).await,
-        "quorate" if path == crate::upgrade::PATH => crate::upgrade::handle(call).await,
-        "quorate" if path == join::JOIN_PATH => join::join(call).await,
-        "quorate" if path == join::MEMBERS_PATH && call.parts.method == http::Method::POST => {
-            membership::change(call).await
-        }
-        "quorate" if path == join::MEMBERS_PATH => join::members(call),
-        _ => Ok(respond::unknown_path()),
+        "openapi" => discovery::openapi::handle(call).await,
+        _ => match call.routes.path(&call.info).map(|route| route.handler.clone()) {
+            Some(handler) => handler.handle(call).await,
+            None => Ok(respond::unknown_path()),
+        },
     }
 }
 
-/// Roles are written for upstream, where no path gives much away, and many grant all paths. So those of ours that do also want
-/// the right to resources that would give as much.
-pub(crate) async fn require(call: &Call, right: &Attributes<'_>) -> Result<(), Status> {
-    match call.server.authorizer().authorize(right).boxed().await {
-        Decision::Allow => Ok(()),
-        Decision::Deny { reason } => Err(message::forbidden(right, &reason)),
+fn readiness(call: &Call) -> Response<Body> {
+    let response = health::handle(call, "readyz");
+    match call.routes.probes {
+        Some(probes) => (probes.advise)(call, response),
+        None => response,
     }
 }
 
 /// The paths that lead on from here.
 fn index(call: &Call) -> Response<Body> {
-    const OWN: [&str; 15] = [
+    const OWN: [&str; 13] = [
         "/api",
         "/apis",
         "/apis/",
@@ -84,10 +73,9 @@ fn index(call: &Call) -> Response<Body> {
         "/readyz",
         "/statusz",
         "/version",
-        join::MEMBERS_PATH,
-        join::STATUS_PATH,
     ];
     let mut paths: BTreeSet<String> = OWN.into_iter().map(str::to_owned).collect();
+    paths.extend(call.routes.paths.iter().filter(|route| route.is_listed).map(|route| route.path.to_owned()));
     if call.server.pki().is_some() {
         paths.extend(["/.well-known/openid-configuration".to_owned(), "/openid/v1/jwks".to_owned()]);
     }
@@ -108,7 +96,7 @@ fn index(call: &Call) -> Response<Body> {
     respond::json(StatusCode::OK, &json!({"paths": paths}))
 }
 
-pub(crate) fn version(server: &Server) -> Value {
+fn version(server: &Server) -> Value {
     let config = server.settings();
     json!({
         "major": MAJOR.to_string(),
@@ -163,6 +151,15 @@ fn cached(mut response: Response<Body>) -> Response<Body> {
 }
 
 async fn metrics(server: &Server, component: Option<Component>) -> Result<Response<Body>, Status> {
-    let text = server.metrics().text(server, component).await.map_err(Status::internal)?;
+    let subjects = Subjects {
+        version: version(server),
+        storage: server.storage(),
+        definitions: server.definitions(),
+        memory: server.memory(),
+        aggregator: server.aggregator(),
+        clock: &server.env().clock,
+    };
+
+    let text = server.metrics().text(subjects, component).await.map_err(Status::internal)?;
     Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, text))
 }

@@ -4,7 +4,6 @@ mod cells;
 mod chunk;
 mod list;
 mod shared;
-pub(crate) mod yaml;
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use quorate_apiserver_storage::{Borrowed, Stored, stored_status};
 use quorate_raft_store::Revision;
 use serde_json::Value;
 
-use crate::negotiate::{Encoding, Form, Output};
+use crate::negotiate::{Encoding, Form, Output, yaml};
 use crate::respond;
 pub(crate) use chunk::{Chunk, SHARED_BYTES};
 use shared::What;
@@ -179,7 +178,7 @@ impl Presenter {
 }
 
 /// 200 with a body of this type.
-pub(crate) fn typed(body: Body, content_type: &'static str) -> Response<Body> {
+pub fn typed(body: Body, content_type: &'static str) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
@@ -204,4 +203,21 @@ pub(crate) fn reencoded(encoding: Encoding, json: Vec<u8>) -> Result<Vec<u8>, St
 
 fn parsed(json: &[u8]) -> Result<Value, Status> {
     serde_json::from_slice(json).map_err(Status::internal)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum EventKind {
+    Added,
+    Modified,
+    Deleted,
+}
+
+impl EventKind {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Added => "ADDED",
+            Self::Modified => "MODIFIED",
+            Self::Deleted => "DELETED",
+        }
+    }
 }

@@ -1,8 +1,7 @@
 //! Handing a request to another server and its answer back: what the `proxy` subresources and aggregation share.
 
+pub(crate) mod aggregated;
 pub(crate) mod headers;
-
-use std::fmt::Display;
 
 use futures::StreamExt;
 use http::header::CONTENT_LENGTH;
@@ -12,23 +11,24 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
-use quorate_apiserver_outbound::body::{Body, RequestBody};
+use quorate_apiserver_outbound::body::{Body, RequestBody, request_body};
 use quorate_apiserver_outbound::nodes::{Answer, Passage};
 use quorate_apiserver_pki::identity::Peer;
 
 use crate::call::Call;
-use crate::chain::revalidate;
+use crate::respond::unreachable;
+use crate::revocation::{Revalidation, Revocable, Revocation};
 use crate::server::Server;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// Marks the answer of another server, which has been indented and compressed as that saw fit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Relayed;
+pub struct Relayed;
 
 /// The caller's request without its credentials, and yet without a URI.
-pub(crate) fn request(call: &Call, upgrading: bool) -> Request<RequestBody> {
-    let mut request = Request::new(revalidate::take_body(call));
+pub fn request(call: &Call, upgrading: bool) -> Request<RequestBody> {
+    let mut request = Request::new(take_body(call));
     *request.method_mut() = call.parts.method.clone();
     let to = request.headers_mut();
     headers::copy_request(&call.parts.headers, to, upgrading);
@@ -47,7 +47,7 @@ pub(crate) fn request(call: &Call, upgrading: bool) -> Request<RequestBody> {
 
 /// An answer that does not switch protocols. Only one that does ever joins the two connections: after a refused upgrade
 /// whatever the client sends is a new request to us.
-pub(crate) fn response(call: &Call, answer: Response<Incoming>) -> Result<Response<Body>, Status> {
+pub fn response(call: &Call, answer: Response<Incoming>) -> Result<Response<Body>, Status> {
     let (head, body) = answer.into_parts();
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
         return Err(unreachable("the backend switched protocols unasked"));
@@ -65,7 +65,7 @@ pub(crate) fn response(call: &Call, answer: Response<Incoming>) -> Result<Respon
 }
 
 /// Joins the client's connection with that of the server that has agreed to switch protocols.
-pub(crate) fn switched(server: &Server, client: OnUpgrade, answer: Answer) -> Response<Body> {
+pub fn switched(server: &Server, client: OnUpgrade, answer: Answer) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().clone_from(answer.response.headers());
@@ -74,6 +74,9 @@ pub(crate) fn switched(server: &Server, client: OnUpgrade, answer: Answer) -> Re
     response
 }
 
-pub(crate) fn unreachable(why: impl Display) -> Status {
-    Status::service_unavailable(format!("error trying to reach service: {why}"))
+/// The body of a proxied request, which its client can go on sending without reading the response.
+fn take_body(call: &Call) -> RequestBody {
+    let body = call.take_body();
+    let Some(revalidation) = call.parts.extensions.get::<Revalidation>() else { return body };
+    request_body(Revocable { body, revocation: Revocation::new(revalidation.clone()), is_watch: false })
 }

@@ -1,11 +1,15 @@
 //! Responses: one place that turns values and `Status` into HTTP.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, RETRY_AFTER, VARY};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::hex;
 use serde_json::Value;
+use sha2::{Digest, Sha512};
 
 use crate::negotiate::{Encoding, JSON};
 
@@ -78,4 +82,13 @@ pub(crate) fn negotiate_status(response: &mut Response<Body>, accept: Option<&He
         }
         Err(error) => tracing::error!(%error, ?encoding, "writing a status"),
     }
+}
+
+pub fn unreachable(why: impl Display) -> Status {
+    Status::service_unavailable(format!("error trying to reach service: {why}"))
+}
+
+/// A document's fingerprint, for ETags and hashed URLs.
+pub(crate) fn hash(bytes: &[u8]) -> String {
+    hex(&Sha512::digest(bytes)).to_uppercase()
 }

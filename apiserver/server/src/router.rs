@@ -1,4 +1,4 @@
-//! Routes an authorized request: to an aggregated server, a path that is no resource, a subresource or a verb.
+//! Routes an authorized request: to an aggregated server, a route of the table, a path that is no resource, a subresource or a verb.
 
 use std::sync::Arc;
 
@@ -12,17 +12,18 @@ use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_registry::review::Question;
 
-use crate::call::{Call, is_long_running};
+use crate::call::Call;
+use crate::request::is_long_running;
 use crate::verb::{create, delete, delete_collection, get, list, not_allowed, patch, update, watch};
 use crate::{negotiate, paths, respond, review, subresource};
 
 /// Hands an authorized request to its verb.
 pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> {
     if let Some(api) = call.server.aggregator().of_path(&call.info.path) {
-        return Box::pin(crate::aggregate::proxy::handle(call, &api)).await;
+        return Box::pin(crate::relay::aggregated::handle(call, &api)).await;
     }
-    if crate::resource_metrics::serves(call) {
-        return Box::pin(crate::resource_metrics::handle(call)).await;
+    if let Some(handler) = call.routes.group(&call.info, &call.server).map(|group| group.handler.clone()) {
+        return handler.handle(call).await;
     }
     // Proxies that filter by path would not know these spellings of one.
     if ["//", "/apis//"].iter().any(|start| call.info.path.starts_with(start)) {
@@ -31,26 +32,17 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if !call.info.is_resource {
         return paths::handle(call).boxed().await;
     }
-    if let Some(mount) = call.server.mounted().filter(|mount| mount.serves(&call.info)).cloned() {
-        return Box::pin(mount.handle(call)).await;
+    if let Some(handler) = call.routes.resource(&call.info).map(|route| route.handler.clone()) {
+        return handler.handle(call).await;
     }
     if subresource::binding::gang::is_asked(&call.info) {
         return Box::pin(subresource::binding::gang::handle(call)).await;
-    }
-    if crate::node_feed::is_asked(&call.info) {
-        return crate::node_feed::handle(call);
-    }
-    if crate::node_tunnel::is_asked(&call.info) {
-        return Box::pin(crate::node_tunnel::handle(call)).await;
-    }
-    if crate::podpeers::is_asked(&call.info) {
-        return crate::podpeers::handle(call).boxed().await;
     }
     dispatch_to_row(call).await
 }
 
 /// Serves a resource of the registry.
-pub(crate) async fn dispatch_to_row(call: &mut Call) -> Result<Response<Body>, Status> {
+pub async fn dispatch_to_row(call: &mut Call) -> Result<Response<Body>, Status> {
     let Some(row) = find_row(call).await? else { return Ok(respond::unknown_path()) };
     let is_route = match call.info.subresource.as_str() {
         "" => call.info.action.verb().is_some_and(|verb| row.allows(verb)),

@@ -4,7 +4,6 @@
 //! requests in flight finish) → [`Server::serve`] returns when the last connection is gone or [`CLOSE_DEADLINE`] is over.
 
 mod coalesce;
-mod footprint;
 mod intake;
 mod meter;
 mod shares;
@@ -39,17 +38,14 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::chain::deadline::ReadWithin;
-use crate::memory::{self, Budget, Limit, Rank};
+use crate::memory::footprint::{Arrival, Footprint};
+use crate::memory::{self, Budget, Limit, Rank, STREAM_WINDOW_BYTES};
+use crate::request::deadline::ReadWithin;
 use crate::respond;
 use crate::server::Server;
-pub(crate) use footprint::Arrival;
-use footprint::Footprint;
 use shares::{Place, Shares};
 use slots::{Slot, Slots};
 
-/// The default of [`crate::config::ServerConfig::max_connections`].
-pub const MAX_CONNECTIONS: u32 = 32_768;
 /// Connections that wait to be accepted. Beyond it the kernel drops them, and their clients try again only after a second.
 const BACKLOG: i32 = 1024;
 /// Streams a client may have open on one HTTP/2 connection.
@@ -72,8 +68,6 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 pub const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// After accept failed (out of file descriptors), wait before trying again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// What is taken of a request's body before it is read, as upstream.
-pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Room for every stream: else the bodies of queued requests fill it, and those that have seats never get theirs.
 const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * MAX_STREAMS;
 /// What is taken from a response before its client has room for it.
@@ -81,8 +75,6 @@ const SEND_BUFFER_BYTES: usize = 128 << 10;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Its timer wakes a connection twice, even one that needs no ping. TCP's probes still find a peer that is gone.
 const CROWDED_KEEP_ALIVE_INTERVAL: Duration = Duration::from_mins(5);
-/// From this many connections on, a member does less for each idle one.
-const CROWD: u64 = 1000;
 /// TCP's own probes of a silent connection: a peer that answers none of them is gone.
 const PROBE_AFTER_SECONDS: u32 = 15;
 const PROBE_EVERY_SECONDS: u32 = 15;
@@ -141,10 +133,6 @@ impl Server {
             drop(listener);
             self.finish(&scope, &slots).await;
         })
-    }
-
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.connections().load(Ordering::Relaxed) >= CROWD
     }
 
     async fn finish(&self, scope: &Scope, slots: &Arc<Semaphore>) {

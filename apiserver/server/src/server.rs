@@ -1,7 +1,12 @@
-//! The API server as a value: what its parts share, and how callers reach it.
+//! The API server as a value: the state that all requests share. It knows nothing of how one is handled.
 
+pub(crate) mod pace;
+pub(crate) mod quorum;
+mod remainders;
+mod slow;
+
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -16,11 +21,10 @@ use quorate_apiserver_auth::authorize::Authorizer;
 use quorate_apiserver_outbound::Outbound;
 use quorate_apiserver_outbound::body::{Body, RequestBody};
 use quorate_apiserver_outbound::nodes::Nodes;
-use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_pki::{Pki, PkiError};
-use quorate_apiserver_registry::Registry;
 use quorate_apiserver_registry::custom::catalog::Definitions;
 use quorate_apiserver_registry::custom::conversion::Converter;
+use quorate_apiserver_registry::{Registry, Row};
 use quorate_apiserver_storage::fence::{Fence, FenceError};
 use quorate_apiserver_storage::key_lock::KeyLocks;
 use quorate_apiserver_storage::metrics::MetricsError;
@@ -33,27 +37,25 @@ use quorate_raft_store::{Consistency, Store};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use self::pace::Pace;
+use self::remainders::Remainders;
+use self::slow::SlowRequests;
 use crate::aggregate::Aggregator;
 use crate::audit::{self, Auditor};
-use crate::binding_guards::BindingGuards;
-use crate::chain;
-use crate::chain::slow::SlowRequests;
+use crate::binding_guards::{BindingGuards, anchors};
 use crate::config::ServerConfig;
 use crate::fairness::Fairness;
-use crate::inprocess::InProcess;
 use crate::memory::Budget;
 use crate::metrics::Metrics;
-use crate::mount::Mount;
-use crate::node_feed::NodeFeeds;
 use crate::openapi::Documents;
 use crate::present::Encodings;
-use crate::resource_metrics::ResourceMetrics;
-use crate::verb::list::Remainders;
-use crate::verb::watch::Pace;
-use crate::verb::write::renewal::Renewals;
+use crate::renewals::Renewals;
+use crate::revocation::{NodeWatches, OpenStreams};
 
 /// How long a lookup of definitions waits for the quorum; then the member answers by what it has.
 const CONFIRMING: Duration = Duration::from_secs(1);
+/// From this many connections on, a member does less for each idle one.
+const CROWD: u64 = 1000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -78,6 +80,17 @@ impl From<SetupError> for OpenError {
     }
 }
 
+type Answer = BoxFuture<'static, Response<Body>>;
+
+/// The start of the filter chain, which needs the server and so cannot be known to it.
+pub(crate) struct Entry(pub(crate) Box<dyn Fn(Server, Request<RequestBody>) -> Answer + Send + Sync>);
+
+impl std::fmt::Debug for Entry {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Entry").finish_non_exhaustive()
+    }
+}
+
 /// A handle on the API server of this member; clones are the same server.
 #[derive(Clone, Debug)]
 pub struct Server(Arc<Shared>);
@@ -85,6 +98,7 @@ pub struct Server(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     config: ServerConfig,
+    entry: Entry,
     binding_guards: BindingGuards,
     env: Env,
     /// What is done for one client: a panic there is that client's alone.
@@ -105,10 +119,6 @@ struct Shared {
     nodes: Nodes,
     outbound: Outbound,
     aggregator: Aggregator,
-    mount: OnceLock<Arc<Mount>>,
-    history: OnceLock<crate::backup::history::Source>,
-    member_hooks: OnceLock<crate::join::MemberHooks>,
-    upgrades: OnceLock<crate::upgrade::Handler>,
     fairness: Arc<Fairness>,
     memory: Arc<Budget>,
     openapi: Documents,
@@ -118,24 +128,26 @@ struct Shared {
     placed: PodsByNode,
     pace: Pace,
     bookmark_requests: Notify,
-    node_feeds: NodeFeeds,
     renewals: Renewals,
     /// Open ones, of all listeners.
     connections: AtomicU64,
-    resource_metrics: ResourceMetrics,
-    warns_of_unsupported: AtomicBool,
     draining: AtomicBool,
     closing: CancellationToken,
     cut_off: Arc<Notify>,
-    node_watches: Arc<chain::deleted_nodes::NodeWatches>,
-    open_streams: chain::revalidate::OpenStreams,
-    snapshot_shares: crate::backup::SnapshotShares,
+    node_watches: Arc<NodeWatches>,
+    open_streams: OpenStreams,
     key_services: Mutex<Option<Result<(), String>>>,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
 }
 
 impl Server {
-    pub fn start(config: ServerConfig, store: Store, env: Env, scope: Scope) -> Result<Self, OpenError> {
+    pub(crate) fn new(
+        config: ServerConfig,
+        entry: Entry,
+        store: Store,
+        env: Env,
+        scope: Scope,
+    ) -> Result<Self, OpenError> {
         let (storage, metrics) = (Storage::new(store), Metrics::register(&config.metrics)?);
         let outbound = Outbound::new(storage.clone(), env.clone(), &scope);
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
@@ -158,10 +170,9 @@ impl Server {
         let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref(), metrics.aggregator.clone())?;
         let (closing, requests) = (scope.token().child_token(), scope.part("requests"));
         Ok(Self(Arc::new(Shared {
-            cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
-            node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
-            snapshot_shares: crate::backup::SnapshotShares::new(),
-            open_streams: chain::revalidate::OpenStreams::default(),
+            cut_off: quorum::watch_quorum(storage.store(), &env.clock, &scope),
+            node_watches: NodeWatches::start(storage.store(), &env.clock, &scope),
+            open_streams: OpenStreams::default(),
             renewals: Renewals::start(source, metrics.batched_renewals.clone()),
             binding_guards: BindingGuards::start(config.binding_guards, source),
             fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
@@ -169,6 +180,7 @@ impl Server {
             nodes: Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?
                 .with_peers(&outbound, config.pki.as_ref())?,
             config,
+            entry,
             storage,
             namespaces,
             definitions,
@@ -184,10 +196,6 @@ impl Server {
             metrics,
             outbound,
             aggregator,
-            mount: OnceLock::new(),
-            history: OnceLock::new(),
-            member_hooks: OnceLock::new(),
-            upgrades: OnceLock::new(),
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
@@ -195,10 +203,7 @@ impl Server {
             placed: PodsByNode::default(),
             pace: Pace::default(),
             bookmark_requests: Notify::new(),
-            node_feeds: NodeFeeds::default(),
             connections: AtomicU64::new(0),
-            resource_metrics: ResourceMetrics::default(),
-            warns_of_unsupported: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             closing,
             key_services: Mutex::default(),
@@ -209,50 +214,8 @@ impl Server {
     }
 
     /// Handles one request, from whatever transport.
-    pub fn handle(&self, request: Request<RequestBody>) -> BoxFuture<'static, Response<Body>> {
-        Box::pin(chain::handle(self.clone(), request))
-    }
-
-    /// A service for parts in the same process, acting as `identity`: no socket, no TLS. With a fence their writes
-    /// commit only while this member leads in the fence's term.
-    pub fn in_process(&self, identity: Identity, fence: Option<Fence>) -> InProcess {
-        InProcess::new(self.clone(), identity, fence)
-    }
-
-    /// Serves the subresources of one custom resource by a handler of the binary. Only the first call has an effect.
-    pub fn mount(&self, mount: Mount) {
-        self.0.mount.get_or_init(|| Arc::new(mount));
-    }
-
-    /// Serves earlier versions of objects from `source`. Only the first call has an effect.
-    pub fn serve_history(&self, source: crate::backup::history::Source) {
-        self.0.history.get_or_init(|| source);
-    }
-
-    /// Only the first call has an effect.
-    pub fn serve_member(&self, hooks: crate::join::MemberHooks) {
-        self.0.member_hooks.get_or_init(|| hooks);
-    }
-
-    /// Only the first call has an effect.
-    pub fn serve_upgrades(&self, handler: crate::upgrade::Handler) {
-        self.0.upgrades.get_or_init(|| handler);
-    }
-
-    pub(crate) fn upgrades(&self) -> Option<&crate::upgrade::Handler> {
-        self.0.upgrades.get()
-    }
-
-    pub(crate) fn member_hooks(&self) -> Option<&crate::join::MemberHooks> {
-        self.0.member_hooks.get()
-    }
-
-    pub(crate) fn history(&self) -> Option<&crate::backup::history::Source> {
-        self.0.history.get()
-    }
-
-    pub(crate) fn mounted(&self) -> Option<&Arc<Mount>> {
-        self.0.mount.get()
+    pub fn handle(&self, request: Request<RequestBody>) -> Answer {
+        (self.0.entry.0)(self.clone(), request)
     }
 
     /// Writes the leadership key for `term`; fails if a later term has been taken.
@@ -268,7 +231,7 @@ impl Server {
         self.store_ready() && self.has_started() && !self.is_draining()
     }
 
-    pub(crate) fn has_started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         self.0.start_checks.lock().iter().all(|(_, failure)| failure.is_none())
     }
 
@@ -314,25 +277,21 @@ impl Server {
     }
 
     /// Cancelled when streams should end.
-    pub(crate) fn closing(&self) -> &CancellationToken {
+    pub fn closing(&self) -> &CancellationToken {
         &self.0.closing
     }
 
     /// Resolves when this member is found cut off from its quorum.
-    pub(crate) async fn cut_off(&self) {
+    pub async fn cut_off(&self) {
         self.0.cut_off.notified().await;
     }
 
-    pub(crate) fn node_watches(&self) -> &chain::deleted_nodes::NodeWatches {
+    pub(crate) fn node_watches(&self) -> &NodeWatches {
         &self.0.node_watches
     }
 
-    pub(crate) fn open_streams(&self) -> &chain::revalidate::OpenStreams {
+    pub(crate) fn open_streams(&self) -> &OpenStreams {
         &self.0.open_streams
-    }
-
-    pub(crate) fn snapshot_shares(&self) -> &crate::backup::SnapshotShares {
-        &self.0.snapshot_shares
     }
 
     pub fn settings(&self) -> &ServerConfig {
@@ -343,12 +302,17 @@ impl Server {
         &self.0.binding_guards
     }
 
+    /// For the leader: retires the unused anchors of the binding guards. Runs until it is dropped.
+    pub async fn keep_anchors(&self) {
+        anchors::keep(self.binding_guards(), &self.env().clock).await;
+    }
+
     pub fn env(&self) -> &Env {
         &self.0.env
     }
 
     /// Owns what is done for one client, such as a connection or a watch.
-    pub(crate) fn requests(&self) -> &Scope {
+    pub fn requests(&self) -> &Scope {
         &self.0.requests
     }
 
@@ -429,7 +393,7 @@ impl Server {
     }
 
     /// The way to the nodes' own servers.
-    pub(crate) fn nodes(&self) -> &Nodes {
+    pub fn nodes(&self) -> &Nodes {
         &self.0.nodes
     }
 
@@ -440,19 +404,6 @@ impl Server {
 
     pub fn aggregator(&self) -> &Aggregator {
         &self.0.aggregator
-    }
-
-    pub(crate) fn resource_metrics(&self) -> &ResourceMetrics {
-        &self.0.resource_metrics
-    }
-
-    /// From now on, creating something that Quorate's scheduler and nodes do not act on is answered with a warning.
-    pub fn warn_of_unsupported(&self) {
-        self.0.warns_of_unsupported.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn warns_of_unsupported(&self) -> bool {
-        self.0.warns_of_unsupported.load(Ordering::Relaxed)
     }
 
     pub(crate) fn memory(&self) -> &Arc<Budget> {
@@ -484,16 +435,16 @@ impl Server {
         &self.0.pace
     }
 
-    pub(crate) fn node_feeds(&self) -> &NodeFeeds {
-        &self.0.node_feeds
-    }
-
     pub(crate) fn renewals(&self) -> &Renewals {
         &self.0.renewals
     }
 
-    pub(crate) fn connections(&self) -> &AtomicU64 {
+    pub fn connections(&self) -> &AtomicU64 {
         &self.0.connections
+    }
+
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.connections().load(Ordering::Relaxed) >= CROWD
     }
 
     pub(crate) fn remainders(&self) -> &Remainders {
@@ -506,6 +457,16 @@ impl Server {
 
     pub fn fairness(&self) -> &Arc<Fairness> {
         &self.0.fairness
+    }
+
+    /// Measures a call of the store: `get`, `list`, `create`, `update` or `delete`.
+    pub(crate) fn measured<T, E>(
+        &self,
+        operation: &str,
+        row: &Row,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.metrics().storage.measured(&self.env().clock, operation, row, call)
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

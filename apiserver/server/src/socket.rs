@@ -19,7 +19,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
 use crate::call::Call;
 use crate::negotiate::Encoding;
-use crate::verb::watch::STALL_LIMIT;
+use crate::request::deadline::STALL_LIMIT;
 
 /// Of the length before a frame of protobuf, which a message does without.
 const LENGTH_BYTES: usize = 4;

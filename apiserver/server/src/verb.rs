@@ -12,13 +12,13 @@ pub(crate) mod read;
 pub(crate) mod selection;
 pub(crate) mod update;
 mod walk;
-pub(crate) mod watch;
+pub mod watch;
 pub(crate) mod write;
 
 use quorate_api::status::Status;
 
 /// 405, in upstream's words.
-pub(crate) fn not_allowed() -> Status {
+pub fn not_allowed() -> Status {
     Status::failure(
         quorate_api::status::Reason::MethodNotAllowed,
         "the server does not allow this method on the requested resource",

@@ -312,14 +312,14 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
             EVENTS,
         ],
     ),
-    role("quorate:node-joiner", &[urls("post", quorate_apiserver_server::join::JOIN_PATH)]),
+    role("quorate:node-joiner", &[urls("post", quorate_apiserver_services::join::JOIN_PATH)]),
     role(
         "quorate:member-reader",
         &[
-            urls("get", quorate_apiserver_server::join::MEMBERS_PATH),
-            urls("get", quorate_apiserver_server::join::STATUS_PATH),
+            urls("get", quorate_apiserver_services::join::MEMBERS_PATH),
+            urls("get", quorate_apiserver_services::join::STATUS_PATH),
         ],
     ),
-    role("quorate:upgrade-downloader", &[urls("get", quorate_apiserver_server::upgrade::PATH)]),
+    role("quorate:upgrade-downloader", &[urls("get", quorate_apiserver_services::upgrade::PATH)]),
     role("system:cluster-trust-bundle-discovery", &[on(READ, "certificates.k8s.io", "clustertrustbundles")]),
 ];

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use quorate_apiserver_server::binding_guards::GuardMode;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_apiserver_storage::Home;
 use quorate_env::Scope;
 use quorate_raft_store::{FEATURE_LEVEL, Op, Transaction};
@@ -36,7 +37,7 @@ async fn cluster(nodes: usize) -> World {
 fn beside(world: &World, mode: GuardMode) -> World {
     let config = configured(|config| config.binding_guards = mode);
     let (store, env) = (world.server.storage().store().clone(), world.server.env().clone());
-    World::of(Server::start(config, store, env, Scope::root("beside")).unwrap())
+    World::of(Server::start(config, Services::default().routes(), store, env, Scope::root("beside")).unwrap())
 }
 
 pub(crate) async fn pod(world: &World, name: &str, app: &str, mut spec: Value) -> Answer {

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use http::Method;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
@@ -72,7 +73,9 @@ async fn gang(world: &World, members: &[(usize, Value)]) -> Value {
 async fn members_that_race_hand_out_no_more_than_there_is() {
     let world = cluster(World::new().await, 8).await;
     let (store, env) = (world.server.storage().store().clone(), world.server.env().clone());
-    let other = World::of(Server::start(configured(|_| {}), store, env, Scope::root("beside")).unwrap());
+    let other = World::of(
+        Server::start(configured(|_| {}), Services::default().routes(), store, env, Scope::root("beside")).unwrap(),
+    );
     for (devices, winners) in [(["one", "one"], 1), (["nic", "nic"], 2), (["whole", "left"], 1), (["left", "right"], 2)]
     {
         let racing = (0..8).map(|index| set([&world, &other][index % 2], index, allocation(devices[index % 2])));

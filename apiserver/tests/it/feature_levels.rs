@@ -13,6 +13,7 @@ use quorate_apiserver_registry::pod_cidr;
 use quorate_apiserver_registry::settings::PodFamilies;
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
 use serde_json::json;
@@ -43,7 +44,8 @@ async fn open(golden: &str, directory: &Path) -> World {
 async fn start(config: ServerConfig, directory: &Path, scope: &Scope) -> World {
     let env = Env::real();
     let store = Store::open(StoreConfig::single("a", directory), env.clone(), scope.child("store")).await.unwrap();
-    let world = World::of(Server::start(config, store.clone(), env, scope.child("api")).unwrap());
+    let world =
+        World::of(Server::start(config, Services::default().routes(), store.clone(), env, scope.child("api")).unwrap());
     world.await_field("/version", "", |_| store.is_ready() && store.feature_level() == FEATURE_LEVEL).await;
     world
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Env, Scope};
 use quorate_lab::small_disk::{SmallDisk, is_done_elsewhere};
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
@@ -59,7 +60,10 @@ async fn writes_are_refused_in_words_reads_go_on_and_room_is_enough_to_recover()
         ..StoreConfig::single("m1", directory.path().join("store"))
     };
     let store = Store::open(config, env.clone(), scope.child("store")).await.unwrap();
-    let world = World::of(Server::start(ServerConfig::default(), store.clone(), env, scope.child("api")).unwrap());
+    let world = World::of(
+        Server::start(ServerConfig::default(), Services::default().routes(), store.clone(), env, scope.child("api"))
+            .unwrap(),
+    );
     world.namespace("a").await;
     for name in ["kept", "spare"] {
         world.config_map(name, &json!({"k": "old"})).await.expect(201);

@@ -11,9 +11,10 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_pki::identity::{Identity, Peer};
 use quorate_apiserver_registry::settings::Settings;
-use quorate_apiserver_server::backup::SNAPSHOT_PATH;
-use quorate_apiserver_server::join::JOIN_PATH;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
+use quorate_apiserver_services::backup::SNAPSHOT_PATH;
+use quorate_apiserver_services::join::JOIN_PATH;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls_pki_types::CertificateDer;
@@ -50,7 +51,7 @@ pub(crate) async fn rooted_in(cluster: Settings) -> Rooted {
         config.pki = Some(pki.clone());
         config.cluster = cluster;
     });
-    let server = Server::start(config, store, env.clone(), scope.child("api")).unwrap();
+    let server = Server::start(config, Services::default().routes(), store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
         while !server.ready() {

@@ -7,15 +7,15 @@ use http::Method;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, SimulatedNetwork, Store, Timers};
 use serde_json::json;
 
-use crate::custom;
 use crate::remote::Remote;
 use crate::watch::Events;
-use crate::webhooks;
 use crate::world::{CONFIG_MAPS, World};
+use crate::{custom, webhooks};
 
 const NAMES: [&str; 3] = ["m1", "m2", "m3"];
 /// Time within which whatever a test waits for must have happened.
@@ -71,7 +71,14 @@ impl Group {
         };
         let scope = Scope::root(name);
         let store = Store::open(config, self.env.clone(), scope.child("store")).await.unwrap();
-        let server = Server::start(ServerConfig::default(), store, self.env.clone(), scope.child("api")).unwrap();
+        let server = Server::start(
+            ServerConfig::default(),
+            Services::default().routes(),
+            store,
+            self.env.clone(),
+            scope.child("api"),
+        )
+        .unwrap();
         (World::of(server), scope)
     }
 

@@ -3,6 +3,7 @@
 
 use quorate_apiserver_admission::Plugins;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};
@@ -26,7 +27,14 @@ async fn world(on: &str, configuration: Option<(&str, Value)>) -> World {
     let (env, scope) = (Env::real(), Scope::root("test"));
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let world = World::of(
-        Server::start(configured(|config| config.plugins = plugins), store, env, scope.child("api")).unwrap(),
+        Server::start(
+            configured(|config| config.plugins = plugins),
+            Services::default().routes(),
+            store,
+            env,
+            scope.child("api"),
+        )
+        .unwrap(),
     );
     world.namespace("a").await;
     world
@@ -186,7 +194,8 @@ async fn a_plugin_without_defaults_needs_settings_and_always_deny_denies() {
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let open = |on: &str| {
         let config = configured(|config| config.plugins = choose(on, "").unwrap());
-        Server::start(config, store.clone(), env.clone(), scope.child("api")).map_err(|error| error.to_string())
+        Server::start(config, Services::default().routes(), store.clone(), env.clone(), scope.child("api"))
+            .map_err(|error| error.to_string())
     };
     for name in ["EventRateLimit", "ImagePolicyWebhook"] {
         assert_eq!(

@@ -8,7 +8,7 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_outbound::body::{Body, no_body};
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_registry::settings::Settings;
-use quorate_apiserver_server::join::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
+use quorate_apiserver_services::join::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
 use serde_json::{Value, json};
 
 use crate::identity::{Rooted, rooted_in};

@@ -5,7 +5,10 @@ use http::{Request, Response};
 use quorate_apiserver_admission::Plugins;
 use quorate_apiserver_outbound::body::{Body, no_body};
 use quorate_apiserver_pki::identity::Identity;
-use quorate_apiserver_server::backup::history;
+use quorate_apiserver_server::config::ServerConfig;
+use quorate_apiserver_services::Services;
+use quorate_apiserver_services::backup::history;
+use quorate_raft_store::Config as StoreConfig;
 use serde_json::json;
 use tower::ServiceExt;
 
@@ -19,8 +22,9 @@ async fn open(world: &World, user: Identity, path: &str) -> Response<Body> {
 
 #[tokio::test(start_paused = true)]
 async fn a_namespace_gets_one_of_the_two_answers_from_history() {
-    let world = World::with_authority().await;
-    world.server.serve_history(history::Source::new(|_question| std::future::pending().boxed()));
+    let history = Some(history::Source::new(|_question| std::future::pending().boxed()));
+    let services = Services { history, ..Services::default() };
+    let world = World::serving(services, ServerConfig::default(), StoreConfig::in_memory("m1")).await;
     let path = format!("{}?namespace=a&at=2026-01-01T00:00:00Z", history::PATH);
 
     let mut answers = Vec::new();

@@ -18,6 +18,7 @@ use quorate_apiserver_outbound::nodes::{Endpoint, Nodes};
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_pki::{Leaf, Pki};
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls::server::WebPkiClientVerifier;
@@ -197,7 +198,8 @@ impl Cluster {
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
         let shared = Arc::new(Pki::open(&home.path().join("pki"), &env).unwrap());
         let config = configured(|config| config.pki = Some(shared.clone()));
-        let server = Server::start(config, store, env.clone(), scope.child("api")).unwrap();
+        let server =
+            Server::start(config, Services::default().routes(), store, env.clone(), scope.child("api")).unwrap();
         bootstrap::start(&server, &scope.child("bootstrap"));
         let ready = async {
             while !server.ready() {

@@ -8,6 +8,7 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::{Leaf, Pki};
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls::{ClientConfig, RootCertStore};
@@ -37,7 +38,7 @@ pub(crate) async fn served_with(
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     config.pki = Some(Arc::new(Pki::open(dir, &env).unwrap()));
-    let server = Server::start(config, store, env.clone(), scope.child("api")).unwrap();
+    let server = Server::start(config, Services::default().routes(), store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
         while !server.ready() {
@@ -154,7 +155,7 @@ async fn whoever_does_not_read_is_left_behind_at_the_end() {
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let config = configured(|config| config.pki = Some(pki.clone()));
     let api = scope.child("api");
-    let server = Server::start(config, store, env.clone(), api.clone()).unwrap();
+    let server = Server::start(config, Services::default().routes(), store, env.clone(), api.clone()).unwrap();
     let world = World::of(server.clone());
     world.namespace("a").await;
     for index in 0..16 {

@@ -7,6 +7,7 @@ use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::inprocess::InProcess;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_apiserver_storage::fence::Fence;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
@@ -80,7 +81,7 @@ impl World {
     pub(crate) async fn within(config: ServerConfig, scope: &Scope) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let server = Server::start(config, store, env, scope.child("api")).unwrap();
+        let server = Server::start(config, Services::default().routes(), store, env, scope.child("api")).unwrap();
         let world = Self::of(server);
         world.namespace("a").await;
         world
@@ -95,12 +96,16 @@ impl World {
         Self::bootstrapped_on(config, StoreConfig::in_memory("m1")).await
     }
 
-    pub(crate) async fn bootstrapped_on(mut config: ServerConfig, store: StoreConfig) -> Self {
+    pub(crate) async fn bootstrapped_on(config: ServerConfig, store: StoreConfig) -> Self {
+        Self::serving(Services::default(), config, store).await
+    }
+
+    pub(crate) async fn serving(services: Services, mut config: ServerConfig, store: StoreConfig) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
         config.pki = Some(quorate_apiserver_pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
         let store = Store::open(store, env.clone(), scope.child("store")).await.unwrap();
-        let world = Self::of(Server::start(config, store, env, scope.child("api")).unwrap());
+        let world = Self::of(Server::start(config, services.routes(), store, env, scope.child("api")).unwrap());
         quorate_apiserver::bootstrap::start(&world.server, &scope);
         world.await_field("/version", "", |_| world.server.ready()).await;
         world.namespace("a").await;

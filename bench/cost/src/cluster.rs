@@ -51,7 +51,8 @@ impl Cluster {
         let pki = Pki::create(&directory.path().join("pki"), &env)?;
         let mut config = ServerConfig::default();
         config.pki = Some(pki.into());
-        let server = Server::start(config, store.clone(), env.clone(), scope.child("api"))?;
+        let routes = quorate_apiserver_services::Services::default().routes();
+        let server = Server::start(config, routes, store.clone(), env.clone(), scope.child("api"))?;
         bootstrap::start(&server, &scope);
 
         let deadline = env.clock.now() + BOOTSTRAP_LIMIT;

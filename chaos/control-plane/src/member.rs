@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_apiserver::{bootstrap, founding};
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_services::Services;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
 use quorate_federation::propagate::inputs::deletion;
@@ -146,7 +147,7 @@ impl Member {
             on_delete: (self.cluster == HUB).then_some(deletion::note_options),
             ..ServerConfig::default()
         };
-        let server = Server::start(config, store.clone(), env, scope.child("api"))?;
+        let server = Server::start(config, Services::default().routes(), store.clone(), env, scope.child("api"))?;
         if self.cluster == HUB {
             server.set_start_check(HUB, Some("not finished".to_owned()));
             scope.spawn_until_cancelled("hub-role", bootstrap_hub(server.clone(), scope.clone()));

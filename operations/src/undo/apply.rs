@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use quorate_apiserver_server::backup::history::RESTORE_STATUS;
+use quorate_apiserver_services::backup::history::RESTORE_STATUS;
 use quorate_reflector::client::{Client, Error, Request, items};
 use serde_json::{Value, json};
 

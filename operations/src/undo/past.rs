@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use quorate_apiserver_server::backup::history::PATH;
+use quorate_apiserver_services::backup::history::PATH;
 use quorate_reflector::client::{Client, Request, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

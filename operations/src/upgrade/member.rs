@@ -6,8 +6,7 @@ use anyhow::ensure;
 use hyper::body::Bytes;
 use quorate_api::query::Query;
 use quorate_api::status::{Reason, Status};
-use quorate_apiserver_server::server::Server;
-use quorate_apiserver_server::upgrade::Handler;
+use quorate_apiserver_services::upgrade::Handler;
 use quorate_env::Clock;
 use quorate_raft_store::{Consistency, LEVEL_HOLD_KEY, Numbering, Op, Seconds, Store, Transaction};
 
@@ -32,16 +31,15 @@ struct Member {
     clock: Clock,
 }
 
-pub fn serve(server: &Server, machine: Arc<Machine>, own_node: Option<OwnNode>) {
-    let store = server.storage().store().clone();
-    let member = Arc::new(Member { machine, own_node, store, clock: server.env().clock.clone() });
+pub fn handler(store: Store, clock: Clock, machine: Arc<Machine>, own_node: Option<OwnNode>) -> Handler {
+    let member = Arc::new(Member { machine, own_node, store, clock });
 
-    server.serve_upgrades(Handler::new(move |request| {
+    Handler::new(move |request| {
         let member = Arc::clone(&member);
         Box::pin(
             async move { member.answer(request.node.as_deref(), &request.query, request.body).await.map_err(refusal) },
         )
-    }));
+    })
 }
 
 impl Member {

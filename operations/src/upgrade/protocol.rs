@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail};
 use hyper::body::Bytes;
 use quorate_api::query::Query;
-use quorate_apiserver_server::upgrade::PATH;
+use quorate_apiserver_services::upgrade::PATH;
 use quorate_reflector::client::escape;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::{self as pki, write_private};
-use quorate_apiserver_server::join::MEMBERS_PATH;
+use quorate_apiserver_services::join::MEMBERS_PATH;
 use quorate_env::Env;
 use quorate_node::join::{self, JoinError};
 use quorate_reflector::client::{items, text};

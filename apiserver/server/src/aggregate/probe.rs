@@ -17,9 +17,9 @@ use rustls::sign::CertifiedKey;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use super::{discovery, proxy};
-use crate::discovery::hash;
+use super::{discovery, front_proxy};
 use crate::openapi::{Converted, Foreign};
+use crate::respond::hash;
 
 /// How often the Service's endpoints are read from this member's store; a change of them is a reason to look at once.
 const ENDPOINTS_PERIOD: Duration = Duration::from_secs(1);
@@ -51,20 +51,20 @@ pub(super) struct Backend {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     pub(super) availability: Availability,
     /// Those that were answered; none while the server is not available.
-    pub(super) clients: Option<Clients>,
+    pub(crate) clients: Option<Clients>,
     /// As aggregated discovery lists them; none if they are not known.
     pub(super) resources: Option<Arc<Value>>,
     pub(super) described: Described,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Clients {
-    pub(super) usual: Client,
+pub(crate) struct Clients {
+    pub(crate) usual: Client,
     /// Only HTTP/1.1 can switch protocols.
-    pub(super) upgrading: Client,
+    pub(crate) upgrading: Client,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -257,7 +257,7 @@ fn own_part(document: &[u8], group: &str, version: &str) -> Option<Value> {
 }
 
 fn headers() -> HeaderMap {
-    let mut headers = proxy::identity_headers(&Identity::new(USER, &[MASTERS])).unwrap_or_default();
+    let mut headers = front_proxy::identity_headers(&Identity::new(USER, &[MASTERS])).unwrap_or_default();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     headers
 }

@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::policy::{Level, Stage};
-use crate::call::Call;
+use crate::request::Head;
 
 pub(super) const TRUNCATED: &str = "audit.k8s.io/truncated";
 const USUAL_BYTES: usize = 1024;
@@ -80,14 +80,14 @@ fn time(out: &mut Vec<u8>, key: &str, time: Timestamp) {
 }
 
 impl Event {
-    pub(super) fn describe(&mut self, call: &Call, about: &Attributes<'_>, level: Level, received: Timestamp) {
-        let uri = call.parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
+    pub(super) fn describe(&mut self, head: &Head<'_>, about: &Attributes<'_>, level: Level, received: Timestamp) {
+        let uri = head.parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
         self.members.reserve(USUAL_BYTES);
-        let first = [("level", level.as_str()), ("auditID", &call.audit_id), ("requestURI", uri), ("verb", about.verb)];
+        let first = [("level", level.as_str()), ("auditID", head.audit_id), ("requestURI", uri), ("verb", about.verb)];
         texts(&mut self.members, &first);
         self.person("user", about.identity);
-        member(&mut self.members, "sourceIPs", &sources(call));
-        let whole = call.parts.headers.get(USER_AGENT).map(http::HeaderValue::as_bytes).unwrap_or_default();
+        member(&mut self.members, "sourceIPs", &sources(head));
+        let whole = head.parts.headers.get(USER_AGENT).map(http::HeaderValue::as_bytes).unwrap_or_default();
         let mut agent = String::from_utf8_lossy(&whole[..whole.len().min(MAX_AGENT_BYTES)]);
         if whole.len() > MAX_AGENT_BYTES {
             agent += "...TRUNCATED";
@@ -183,13 +183,13 @@ impl Event {
 }
 
 /// What the client claims first; the last one is known to be true.
-fn sources(call: &Call) -> Vec<IpAddr> {
-    let header = |name: &str| call.parts.headers.get(name).and_then(|value| value.to_str().ok());
+fn sources(head: &Head<'_>) -> Vec<IpAddr> {
+    let header = |name: &str| head.parts.headers.get(name).and_then(|value| value.to_str().ok());
     let forwarded = header("x-forwarded-for").into_iter().flat_map(|list| list.split(',')).take(MAX_FORWARDED);
     let mut all: Vec<IpAddr> = forwarded.filter_map(|one| one.trim().parse().ok()).collect();
     let real = header("x-real-ip").and_then(|one| one.parse().ok()).filter(|one: &IpAddr| !all.contains(one));
     all.extend(real);
-    let peer = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address);
+    let peer = head.parts.extensions.get::<Peer>().and_then(|peer| peer.address);
     let peer = peer.map_or(IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), |address| address.ip().to_canonical());
     if all.last() != Some(&peer) {
         all.push(peer);

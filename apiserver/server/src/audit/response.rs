@@ -12,16 +12,16 @@ use quorate_apiserver_outbound::body::{Body, BoxError};
 use serde_json::Value;
 
 use super::Trail;
-use crate::call::{Call, is_long_running};
 use crate::negotiate::Encoding;
+use crate::request::{Head, is_long_running};
 
 /// A longer answer, which only a list can be, is left out of its event.
 const MAX_COPIED_BYTES: usize = 8 << 20;
 
-pub(super) fn copied(trail: &Trail, call: &Call, response: Response<Body>) -> Response<Body> {
+pub(super) fn copied(trail: &Trail, head: &Head<'_>, response: Response<Body>) -> Response<Body> {
     // What other servers answer through this one is theirs to audit.
-    let is_served_here = call.server.registry().row(&call.info.group_version(), &call.info.resource).is_some();
-    let is_object = response.extensions().get::<Status>().is_some() || (is_served_here && !is_long_running(&call.info));
+    let is_served_here = head.definitions.registry().row(&head.info.group_version(), &head.info.resource).is_some();
+    let is_object = response.extensions().get::<Status>().is_some() || (is_served_here && !is_long_running(head.info));
     let Some(encoding) = Encoding::of_body(response.headers()).ok().filter(|_| is_object) else { return response };
     let mut copy = Duplicate { trail: trail.clone(), encoding, slices: Vec::new(), length: 0, is_whole: false };
     let Some(slices) = response.body().known() else { return response.map(|body| Body::boxed(Copying { body, copy })) };

@@ -19,7 +19,7 @@ use super::policy::{Level, Ruling, Stage};
 use super::queue::Receipt;
 use super::response::{self, drop_managers};
 use super::{Auditor, Mode};
-use crate::call::{Call, is_long_running};
+use crate::request::{Head, is_long_running};
 
 /// How long a request waits for a blocking sink, at each stage.
 const BUDGET: Duration = Duration::from_secs(1);
@@ -86,9 +86,9 @@ impl Trail {
     }
 
     /// When it is known who asks. Fails if a strict sink has not taken the event.
-    pub(crate) async fn open(&self, call: &Call) -> Result<(), Status> {
+    pub(crate) async fn open(&self, head: &Head<'_>) -> Result<(), Status> {
         let Some(record) = &self.0 else { return Ok(()) };
-        record.rule(call, &call.identity, Stage::ResponseComplete);
+        record.rule(head, head.identity, Stage::ResponseComplete);
         if record.settled(record.emit(Stage::RequestReceived)).await {
             return Ok(());
         }
@@ -97,9 +97,9 @@ impl Trail {
     }
 
     /// Before `assumed` takes the place of the call's identity.
-    pub(crate) fn impersonates(&self, call: &Call, assumed: &Identity, constraint: Option<&str>) {
+    pub(crate) fn impersonates(&self, head: &Head<'_>, assumed: &Identity, constraint: Option<&str>) {
         if let Some(record) = self.0.as_ref().filter(|_| breaks_glass(assumed) && !self.is_on()) {
-            record.rule(call, assumed, Stage::ResponseComplete);
+            record.rule(head, assumed, Stage::ResponseComplete);
         }
         self.note(|state| state.event.person("impersonatedUser", assumed));
         if let Some(verb) = constraint {
@@ -115,10 +115,10 @@ impl Trail {
     }
 
     /// The object in the request's body.
-    pub(crate) fn sent_object(&self, call: &Call, object: &Object) {
+    pub(crate) fn sent_object(&self, head: &Head<'_>, object: &Object) {
         self.note(|state| state.event.refer_to(object));
         if self.level() >= Level::Request {
-            let mut value = defaulted(call, object.clone()).into_value();
+            let mut value = defaulted(head, object.clone()).into_value();
             if self.ruling().omits_managers {
                 drop_managers(&mut value);
             }
@@ -146,16 +146,16 @@ impl Trail {
     }
 
     /// Tells of the answer: at once if it is whole, else when its body ends.
-    pub(crate) async fn close(&self, call: &Call, mut response: Response<Body>) -> Response<Body> {
+    pub(crate) async fn close(&self, head: &Head<'_>, mut response: Response<Body>) -> Response<Body> {
         let Some(record) = &self.0 else { return response };
         if record.state.lock().ruling.is_none() {
             // Nobody was authenticated, which upstream tells in this one stage.
-            record.rule(call, &call.identity, Stage::ResponseStarted);
+            record.rule(head, head.identity, Stage::ResponseStarted);
         }
         if !self.is_on() {
             return response;
         }
-        let mut is_stream = is_long_running(&call.info);
+        let mut is_stream = is_long_running(head.info);
         self.note(|state| {
             state.event.answered(response.status().as_u16(), response.extensions().get());
             state.is_answered = true;
@@ -166,7 +166,7 @@ impl Trail {
             }
         });
         if self.level() == Level::RequestResponse {
-            response = response::copied(self, call, response);
+            response = response::copied(self, head, response);
         }
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             // The connection takes it from here.
@@ -183,8 +183,8 @@ impl Trail {
 }
 
 /// Rules that read audit logs count on defaults, which upstream fills in as it decodes.
-fn defaulted(call: &Call, mut object: Object) -> Object {
-    let registry = call.server.registry();
+fn defaulted(head: &Head<'_>, mut object: Object) -> Object {
+    let registry = head.definitions.registry();
     if let Some(row) = registry.by_kind(object.api_version(), object.kind()).filter(|row| row.serves_stored_form()) {
         (row.strategy.default)(&mut object);
     }
@@ -198,8 +198,8 @@ fn defaulted(call: &Call, mut object: Object) -> Object {
 
 impl Record {
     /// No policy hides it when `actor` breaks the glass.
-    fn rule(&self, call: &Call, actor: &Identity, last: Stage) {
-        let about = call.attributes();
+    fn rule(&self, head: &Head<'_>, actor: &Identity, last: Stage) {
+        let about = head.attributes();
         let mut ruling = self.auditor.policy.rule(&about);
         if ruling.level == Level::None && breaks_glass(actor) {
             ruling = Ruling { level: Level::Metadata, ..Ruling::default() };
@@ -209,7 +209,7 @@ impl Record {
         state.ruling = Some(ruling);
         if state.is_on() {
             state.last.get_or_insert(last);
-            state.event.describe(call, &about, ruling.level, self.received);
+            state.event.describe(head, &about, ruling.level, self.received);
         }
     }
 

@@ -20,7 +20,6 @@ use quorate_raft_store::{Compare, Consistency, Delta, Op, Outcome, Revision, Tra
 
 use super::mirror::each_stored;
 use super::rules::{Footprint, mentions};
-use crate::server::Server;
 
 pub(super) type Anchor = u16;
 
@@ -291,10 +290,10 @@ async fn held(storage: &Storage) -> Result<BTreeSet<Anchor>, Status> {
 }
 
 /// For the leader. Runs until it is dropped.
-pub async fn keep(server: &Server) {
+pub(crate) async fn keep(guards: &super::BindingGuards, clock: &quorate_env::Clock) {
     loop {
-        server.env().clock.sleep(RETIRE_PERIOD).await;
-        if let Err(status) = server.binding_guards().watched().retire().await {
+        clock.sleep(RETIRE_PERIOD).await;
+        if let Err(status) = guards.watched().retire().await {
             tracing::warn!(%status, "unused anchors of the binding guards were not retired");
         }
     }

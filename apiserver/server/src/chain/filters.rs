@@ -15,10 +15,10 @@ use quorate_apiserver_auth::authorize::{Detail, Opinion, message};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::identity::{ANONYMOUS, Identity};
 
-use super::Trusted;
-use super::stages::Stage;
-use crate::call::{Call, Lasting, is_long_running};
+use crate::call::Call;
 use crate::fairness::{Seat, Starting, Unseat};
+use crate::request::stages::Stage;
+use crate::request::{Lasting, Trusted, is_long_running};
 use crate::respond;
 use crate::serve::Seen;
 use crate::verb::write::renewal::is_node_lease;
@@ -55,13 +55,18 @@ pub(super) async fn authenticate(call: &mut Call) -> Result<(), Status> {
     if let Some(trusted) = call.parts.extensions.get::<Trusted>() {
         call.identity = trusted.identity.clone();
         call.fence.clone_from(&trusted.fence);
-    } else if let Some(node) = crate::join::returning::identify(call).await? {
+    } else if let Some(node) = by_route(call).await? {
         call.identity = node;
     } else {
         call.identity = by_credentials(call).await?;
     }
     call.stages.pass(Stage::Authenticated);
     Ok(())
+}
+
+async fn by_route(call: &mut Call) -> Result<Option<Identity>, Status> {
+    let Some(authenticate) = call.routes.path(&call.info).and_then(|route| route.authenticate) else { return Ok(None) };
+    authenticate(call).await
 }
 
 async fn by_credentials(call: &mut Call) -> Result<Identity, Status> {
@@ -92,7 +97,7 @@ pub(super) async fn impersonate(call: &mut Call) -> Result<(), Status> {
     let (authenticator, authorizer) = (call.server.authenticator(), call.server.authorizer());
     let (assumed, mode) = impersonate::impersonate(authenticator, authorizer, call.attributes(), wish).await?;
     tracing::debug!(by = call.identity.user, as_user = assumed.user, "impersonation");
-    call.audit.impersonates(call, &assumed, mode.constraint());
+    call.audit.impersonates(&call.head(), &assumed, mode.constraint());
     call.identity = assumed;
     Ok(())
 }
@@ -103,8 +108,9 @@ pub(super) async fn take_seat(call: &mut Call, deadline: Duration) -> Result<Opt
         return Ok(None);
     }
     call.stages.pass(Stage::Queued);
-    let server = call.server.clone();
-    let seat = server.fairness().enter(call, deadline).await;
+    let classified = call.server.fairness().classify(&call.head());
+    call.class = Some(Arc::clone(&classified.class));
+    let seat = call.server.fairness().enter(&call.head(), classified, call.server.connections(), deadline).await;
     call.stages.pass(if seat.is_ok() { Stage::Seated } else { Stage::Terminated });
     seat.map(Some).map_err(|too_many| too_many.response().into())
 }

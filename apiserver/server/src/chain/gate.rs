@@ -1,45 +1,42 @@
 //! Who is let in: nobody before this member has caught up.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::{CLUSTER_ADMINS, MASTERS};
 use quorate_apiserver_storage::{Home, Stored};
-use quorate_env::{Clock, Scope};
-use quorate_raft_store::Store;
+use quorate_env::Clock;
 use serde_json::Value;
-use tokio::sync::Notify;
 
-use crate::backup::SNAPSHOT_PATH;
 use crate::call::Call;
-use crate::join::{MEMBERS_PATH, STATUS_PATH};
+use crate::call::routes::Gate;
+use crate::server::quorum::REGAINING;
 
 /// How long a request waits for a member that is starting; then its client had better ask another one.
 const CATCHING_UP: Duration = Duration::from_secs(5);
-/// The same for one that was ready and has not been confirmed for a while: after a pause of its process the next
-/// confirmation comes at once, after a cut nobody knows when.
-const REGAINING: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(10);
-const CUT_OFF_LOOK: Duration = Duration::from_millis(500);
 const RETRY_AFTER_SECONDS: u32 = 1;
 
 /// Paths that tell how this member is; they are answered in whatever state it is.
 fn is_about_this_member(info: &RequestInfo) -> bool {
     const PROBES: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
     let below = |root: &str| info.path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    !info.is_resource
-        && (PROBES.into_iter().any(below)
-            || matches!(info.path.as_str(), "/metrics" | "/metrics/slis" | STATUS_PATH | MEMBERS_PATH))
+    !info.is_resource && (PROBES.into_iter().any(below) || matches!(info.path.as_str(), "/metrics" | "/metrics/slis"))
+}
+
+fn gate_of(call: &Call) -> Gate {
+    if is_about_this_member(&call.info) {
+        return Gate::Open;
+    }
+    call.routes.path(&call.info).map_or(Gate::CaughtUp, |route| route.gate)
 }
 
 /// Refuses a request that this member would answer from a state that may be behind what was acknowledged before it
 /// started, or that it has not been able to confirm for a while. Either is waited for, bounded.
 pub(crate) async fn caught_up(call: &Call) -> Result<(), Status> {
     let store = call.server.storage().store();
-    // Without a quorum a snapshot holds what this member has: it may be all that is left.
-    if store.is_ready() || is_about_this_member(&call.info) || call.info.path == SNAPSHOT_PATH {
+    if store.is_ready() || gate_of(call) != Gate::CaughtUp {
         return Ok(());
     }
     let clock = &call.server.env().clock;
@@ -62,33 +59,10 @@ async fn wait(clock: &Clock, limit: Duration, holds: impl Fn() -> bool) -> bool 
     true
 }
 
-/// Wakes the open watches while this member is cut off from its quorum: they would stay silent while other members take
-/// writes, and their clients would not go there.
-pub(crate) fn watch_quorum(store: &Store, clock: &Clock, scope: &Scope) -> Arc<Notify> {
-    let cut_off = Arc::new(Notify::new());
-    scope.spawn_until_cancelled("cut-off", report_cut_off(store.clone(), clock.clone(), cut_off.clone()));
-    cut_off
-}
-
-async fn report_cut_off(store: Store, clock: Clock, cut_off: Arc<Notify>) {
-    let confirmed = store.confirmed();
-    loop {
-        clock.sleep(CUT_OFF_LOOK).await;
-        let was_ready = *confirmed.borrow();
-        // A member that was only paused is confirmed again at once.
-        if was_ready && !store.is_ready() {
-            clock.sleep(REGAINING).await;
-            if !store.is_ready() {
-                cut_off.notify_waiters();
-            }
-        }
-    }
-}
-
 /// A member that restarted without a quorum never loads its roles, yet an administrator needs its status and a snapshot.
-/// For these two requests the administrators' binding is read from the member's own copy, so a revoked one stays revoked.
+/// For such routes the administrators' binding is read from the member's own copy, so a revoked one stays revoked.
 pub(crate) async fn admit_for_recovery(call: &mut Call) {
-    let is_for_recovery = matches!(call.info.path.as_str(), SNAPSHOT_PATH | STATUS_PATH);
+    let is_for_recovery = call.routes.path(&call.info).is_some_and(|route| route.is_for_recovery);
     if !is_for_recovery || !call.identity.in_group(CLUSTER_ADMINS) || !call.server.authorizer().awaits_roles() {
         return;
     }
@@ -105,7 +79,7 @@ pub(crate) async fn admit_for_recovery(call: &mut Call) {
 
 /// Refuses a request whose identity cannot be judged yet.
 pub(crate) async fn can_judge(call: &Call) -> Result<(), Status> {
-    if is_about_this_member(&call.info) {
+    if gate_of(call) == Gate::Open {
         return Ok(());
     }
     // The administrator's kubeconfig is written before its role binding, and before a hub's definitions.
@@ -131,7 +105,7 @@ mod tests {
     #[test]
     fn what_is_about_the_member_itself() {
         let info = |path: &str| RequestInfo::parse(&http::Method::GET, path, &quorate_api::query::Query::default());
-        for path in ["/readyz", "/readyz/etcd", "/version", "/metrics", STATUS_PATH, MEMBERS_PATH] {
+        for path in ["/readyz", "/readyz/etcd", "/version", "/metrics"] {
             assert!(is_about_this_member(&info(path)), "{path}");
         }
         for path in ["/api/v1/pods", "/api", "/versions", "/openapi/v3", "/quorate/v1/join"] {

@@ -6,8 +6,9 @@ use http_body::Body as _;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::identity::Peer;
 
-use crate::call::{Call, is_read};
+use crate::call::Call;
 use crate::memory::{Charged, metered};
+use crate::request::is_read;
 use crate::{pretty, respond};
 
 /// Releases the request's work and charges its response. One that does not fit is replaced by a 429, unless it reports a

@@ -11,14 +11,15 @@ use http::{Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use prometheus::IntGauge;
 use quorate_api::resource::Verb;
-use quorate_api::route::{Action, PathMethod, RequestInfo};
+use quorate_api::route::{Action, PathMethod};
 use quorate_apiserver_outbound::body::{Body, BoxError};
 use quorate_apiserver_pki::identity::{ANONYMOUS, Identity};
 use quorate_apiserver_registry::Row;
 use tracing::Span;
 
-use super::stages::{Stage, Stages};
-use crate::call::{Call, Lasting};
+use crate::call::Call;
+use crate::request::stages::{Stage, Stages};
+use crate::request::{Lasting, scope};
 use crate::server::Server;
 
 /// Slower requests are logged with what they were and where the time went.
@@ -65,7 +66,7 @@ impl Observation {
             scope: if row.is_some() { scope(info) } else { "" },
             dry_run: if row.is_some() && call.query.has("dryRun") { "All" } else { "" },
             row,
-            kind: match (crate::call::is_long_running(info), crate::call::is_read(info)) {
+            kind: match (crate::request::is_long_running(info), crate::request::is_read(info)) {
                 (true, _) => Kind::LongRunning,
                 (false, true) => Kind::ReadOnly,
                 (false, false) => Kind::Mutating,
@@ -221,15 +222,5 @@ fn metric_verb(call: &Call) -> &'static str {
         Action::Resource(Verb::Delete) | Action::Path(PathMethod::Delete) => "DELETE",
         Action::Resource(Verb::DeleteCollection) => "DELETE",
         Action::Path(PathMethod::Head | PathMethod::Options) | Action::Unknown => "OTHER",
-    }
-}
-
-pub(crate) fn scope(info: &RequestInfo) -> &'static str {
-    if !info.name.is_empty() || info.action == Action::Resource(Verb::Create) {
-        "resource"
-    } else if info.namespace.is_empty() {
-        "cluster"
-    } else {
-        "namespace"
     }
 }

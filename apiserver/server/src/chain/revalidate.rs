@@ -4,73 +4,28 @@
 //! refusal. A handler that takes that extension ends its response in order, as watches do. Any other response is broken off
 //! by [`enforce`], and an upgraded connection by its socket. A failure of the store or of a webhook is not a refusal.
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use http::{HeaderMap, Response, StatusCode};
-use http_body::{Frame, SizeHint};
 use hyper::upgrade::OnUpgrade;
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
 use quorate_apiserver_auth::authorize::{Detail, Opinion, message};
-use quorate_apiserver_outbound::body::{Body, BoxError, RequestBody, request_body};
+use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::attributes::Attributes;
 use quorate_apiserver_pki::client_certificate;
 use quorate_apiserver_pki::identity::Peer;
-use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 
-use super::deleted_nodes::{self, Revoked};
-use super::{Trusted, filters};
-use crate::call::{Call, is_long_running};
+use super::{deleted_nodes, filters};
+use crate::call::Call;
+use crate::request::{Trusted, is_long_running};
+use crate::revocation::{Revalidation, Revocable, Revocation, Revoked};
 use crate::verb::write::renewal;
 
-/// The period grows by this for each stream, so a member makes 100 checks a second at most until [`PERIOD_MAX`].
-const PERIOD_EACH: Duration = Duration::from_millis(10);
-const PERIOD_MIN: Duration = Duration::from_secs(10);
-const PERIOD_MAX: Duration = Duration::from_mins(5);
 /// The longest life of a feed, a stream of renewals, and a watch without `timeoutSeconds`.
 const NODE_STREAM_SECONDS: i64 = 3600;
-/// A hub withdraws its services through the tunnel of a cluster that has just left, and so has lost its rights.
-const TUNNEL_GRACE: Duration = Duration::from_secs(15);
-pub(crate) const REVOKED: &str = "the credentials or the rights of this stream are no longer valid";
-
-/// Counts a member's revalidated streams: each task holds a clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct OpenStreams(Arc<()>);
-
-impl OpenStreams {
-    fn period(&self) -> Duration {
-        let count = u32::try_from(Arc::strong_count(&self.0) - 1).unwrap_or(u32::MAX);
-        (PERIOD_EACH * count).clamp(PERIOD_MIN, PERIOD_MAX)
-    }
-}
-
-/// Keeps a stream's task running. The request holds it first, then the response's body or the upgraded socket.
-#[derive(Clone, Debug)]
-pub(crate) struct Revalidation {
-    revoked: CancellationToken,
-    _task: Arc<DropGuard>,
-}
-
-/// Wakes the reader of a stream when that is revoked.
-pub(crate) struct Revocation {
-    revoked: Pin<Box<WaitForCancellationFutureOwned>>,
-    _revalidation: Revalidation,
-}
-
-impl Revocation {
-    pub(crate) fn new(revalidation: Revalidation) -> Self {
-        Self { revoked: Box::pin(revalidation.revoked.clone().cancelled_owned()), _revalidation: revalidation }
-    }
-
-    pub(crate) fn poll_is_revoked(&mut self, context: &mut Context<'_>) -> bool {
-        self.revoked.poll_unpin(context).is_ready()
-    }
-}
 
 /// The headers of a request that may become a stream, before the filters remove its credentials from them.
 pub(super) fn presented(call: &Call) -> Option<HeaderMap> {
@@ -126,10 +81,9 @@ async fn until_refused(mut call: Call, headers: HeaderMap) {
         if let Err(refusal) = check(&mut call).boxed().await
             && matches!(refusal.code, 401 | 403)
         {
-            let is_tunnel = call.info.subresource == "tunnel"
-                && call.server.mounted().is_some_and(|mount| mount.serves(&call.info));
-            if is_tunnel && refusal.code == 403 {
-                clock.sleep(TUNNEL_GRACE).await;
+            let grace = call.routes.resource(&call.info).and_then(|route| (route.grace)(&call.info));
+            if let Some(grace) = grace.filter(|_| refusal.code == 403) {
+                clock.sleep(grace).await;
             }
 
             let why = format!("ended an open stream of {:?}: {}", call.identity.user, refusal.message);
@@ -176,38 +130,4 @@ pub(super) fn enforce(call: &mut Call, mut response: Response<Body>) -> Response
 
     let is_watch = call.info.action.verb() == Some(Verb::Watch);
     response.map(|body| Body::boxed(Revocable { body, revocation: Revocation::new(revalidation), is_watch }))
-}
-
-/// The body of a proxied request, which its client can go on sending without reading the response.
-pub(crate) fn take_body(call: &Call) -> RequestBody {
-    let body = call.take_body();
-    let Some(revalidation) = call.parts.extensions.get::<Revalidation>() else { return body };
-    request_body(Revocable { body, revocation: Revocation::new(revalidation.clone()), is_watch: false })
-}
-
-struct Revocable<B> {
-    body: B,
-    revocation: Revocation,
-    /// A watch just ends, and its client resumes it. Anything else fails, so that a part is not taken for the whole.
-    is_watch: bool,
-}
-
-impl<B: http_body::Body<Data = Bytes, Error = BoxError> + Unpin> http_body::Body for Revocable<B> {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if self.revocation.poll_is_revoked(context) {
-            return Poll::Ready((!self.is_watch).then(|| Err(REVOKED.into())));
-        }
-        Pin::new(&mut self.body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
 }

@@ -9,7 +9,7 @@ use nix::time::{ClockId, clock_gettime};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
-use crate::call::Call;
+use crate::request::Head;
 
 /// Kinds of request that are remembered; one whose slot another has taken is measured anew.
 const SLOTS: u32 = 4096;
@@ -75,10 +75,10 @@ fn thread_time() -> Option<Duration> {
 pub(super) struct Likeness(u32);
 
 impl Likeness {
-    pub(super) fn of(flow: u64, call: &Call) -> Self {
-        let info = &call.info;
-        let narrowed = [!info.namespace.is_empty(), call.query.has("limit"), call.query.has("fieldSelector")];
-        let narrowed = (narrowed, call.query.has("sendInitialEvents"));
+    pub(super) fn of(flow: u64, head: &Head<'_>) -> Self {
+        let info = head.info;
+        let narrowed = [!info.namespace.is_empty(), head.query.has("limit"), head.query.has("fieldSelector")];
+        let narrowed = (narrowed, head.query.has("sendInitialEvents"));
         Self((hash((flow, info.action.as_str(), &info.resource, &info.subresource, narrowed)) >> 32) as u32)
     }
 }

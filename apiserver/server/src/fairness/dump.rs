@@ -13,7 +13,7 @@ use quorate_apiserver_outbound::body::Body;
 
 use super::cost::seats;
 use super::{Class, Fairness};
-use crate::call::Call;
+use crate::request::Head;
 use crate::respond;
 
 const LEVELS: &str = "PriorityLevelName ActiveQueues IsIdle IsQuiescing WaitingRequests ExecutingRequests \
@@ -42,17 +42,10 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    pub(super) fn of(call: &Call, class: &Arc<Class>) -> Self {
-        let [user, path] = [&call.identity.user, &call.info.path]
+    pub(super) fn of(head: &Head<'_>, class: &Arc<Class>, arrived: Timestamp) -> Self {
+        let [user, path] = [&head.identity.user, &head.info.path]
             .map(|text| text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned());
-        Self {
-            class: Arc::clone(class),
-            user,
-            verb: call.info.action.as_str(),
-            path,
-            arrived: call.server.env().clock.wall(),
-            started: None,
-        }
+        Self { class: Arc::clone(class), user, verb: head.info.action.as_str(), path, arrived, started: None }
     }
 }
 
@@ -73,12 +66,12 @@ type Queues = BTreeMap<String, BTreeMap<u64, Queue>>;
 type Row = Vec<String>;
 
 impl Fairness {
-    pub(crate) fn dump(&self, call: &Call) -> Response<Body> {
+    pub(crate) fn dump(&self, head: &Head<'_>) -> Response<Body> {
         let queues = self.queues();
-        let text = match call.info.path.strip_prefix("/debug/api_priority_and_fairness/dump_") {
+        let text = match head.info.path.strip_prefix("/debug/api_priority_and_fairness/dump_") {
             Some("priority_levels") => table(LEVELS, self.level_rows(&queues)),
             Some("queues") => table(QUEUES, queue_rows(&queues)),
-            Some("requests") if call.query.get("includeRequestDetails").is_empty() => {
+            Some("requests") if head.query.get("includeRequestDetails").is_empty() => {
                 table(REQUESTS, request_rows(&queues))
             }
             Some("requests") => table(&format!("{REQUESTS} {DETAILS}"), request_rows(&queues)),

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
+use crate::call::routes::Routes;
 use crate::config::ServerConfig;
 
 const PODS: &str = "/api/v1/namespaces/a/pods";
@@ -33,7 +34,7 @@ async fn end(server: &Server, name: &str) {
 async fn server() -> (Server, Fence) {
     let (env, scope) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7), Scope::root("test"));
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-    let server = Server::start(ServerConfig::default(), store, env, scope.child("api")).unwrap();
+    let server = Server::start(ServerConfig::default(), Routes::default(), store, env, scope.child("api")).unwrap();
     call(&server, Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": "a"}})).await;
     let account = json!({"metadata": {"name": "default"}});
     call(&server, Method::POST, "/api/v1/namespaces/a/serviceaccounts", &account).await;

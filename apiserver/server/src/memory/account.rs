@@ -12,10 +12,13 @@ use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::{ANONYMOUS, Identity};
 use quorate_apiserver_storage::Stored;
 
+use super::footprint::Arrival;
 use super::offload::HEAVY_BYTES;
 use super::weight::{self, COPIES};
 use super::{Budget, Charge, Limit, Payer, Rank, Tier, is_system};
-use crate::serve::{Arrival, STREAM_WINDOW_BYTES};
+
+/// What is taken of a request's body before it is read, as upstream.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 
 /// How long a request waits for memory: less than nodes wait for an answer.
 pub(crate) const WAIT: Duration = Duration::from_secs(4);

@@ -16,7 +16,7 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// Marks a response whose slices carry their own charges.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Charged;
+pub struct Charged;
 
 struct Owner<T> {
     bytes: Bytes,
@@ -30,7 +30,7 @@ impl<T> AsRef<[u8]> for Owner<T> {
 }
 
 /// The same bytes, which keep `held` until their last slice is dropped.
-pub(crate) fn attach(bytes: Bytes, held: impl Send + 'static) -> Bytes {
+pub fn attach(bytes: Bytes, held: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Owner { bytes, _held: held })
 }
 

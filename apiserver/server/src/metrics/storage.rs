@@ -10,11 +10,11 @@ use prometheus::{GaugeVec, HistogramVec, IntCounterVec, IntGaugeVec, Registry};
 use quorate_api::resource::Verb;
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_storage::metrics::Maker;
+use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_raft_store::{Consistency, Range};
 
-use super::{MetricsError, SECONDS};
-use crate::server::Server;
+use super::{MetricsError, SECONDS, Subjects};
 
 /// Counting walks over every key, so a scrape does it no more often than upstream polls etcd.
 const COUNT_EVERY: Duration = Duration::from_secs(60);
@@ -56,13 +56,13 @@ impl StorageMetrics {
         })
     }
 
-    pub(super) async fn refresh(&self, server: &Server, of_store: &[MetricFamily]) {
+    pub(super) async fn refresh(&self, subjects: &Subjects<'_>, of_store: &[MetricFamily]) {
         let size = of_store.iter().filter(|family| family.name() == SIZE_OF_STORE).flat_map(MetricFamily::get_metric);
         self.size.with_label_values(&["etcd-0"]).set(size.map(|metric| metric.get_gauge().get_value()).sum());
-        if !server.store_ready() || !self.is_count_due(server.env().clock.now()) {
+        if !subjects.storage.store().is_ready() || !self.is_count_due(subjects.clock.now()) {
             return;
         }
-        let registry = Arc::clone(&server.registry());
+        let registry = Arc::clone(&subjects.definitions.registry());
         let mut homes = BTreeSet::new();
         for row in registry.rows().iter().chain(registry.custom_rows()).collect::<Vec<_>>() {
             if !row.allows(Verb::Watch) || !homes.insert(&row.home) {
@@ -70,7 +70,7 @@ impl StorageMetrics {
             }
             let (start, end) = row.home.range("");
             let range = Range { start, end, count_only: true, ..Range::default() };
-            let page = server.storage().page(range, Consistency::Local).await;
+            let page = subjects.storage.page(range, Consistency::Local).await;
             let count = page.ok().and_then(|page| i64::try_from(page.remaining?).ok()).unwrap_or(-1);
             self.objects.with_label_values(&[&row.resource.group, &row.resource.plural]).set(count);
             self.storage_objects.with_label_values(&[row.group_resource.to_string()]).set(count);
@@ -85,24 +85,21 @@ impl StorageMetrics {
         }
         is_due
     }
-}
 
-impl Server {
-    /// Measures a call of the store: `get`, `list`, `create`, `update` or `delete`.
     pub(crate) async fn measured<T, E>(
         &self,
+        clock: &Clock,
         operation: &str,
         row: &Row,
         call: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let (clock, metrics) = (&self.env().clock, &self.metrics().storage);
         let start = clock.now();
         let result = call.await;
         let labels = [operation, &row.resource.group, &row.resource.plural];
-        metrics.requests.with_label_values(&labels).inc();
-        metrics.latency.with_label_values(&labels).observe((clock.now() - start).as_secs_f64());
+        self.requests.with_label_values(&labels).inc();
+        self.latency.with_label_values(&labels).observe((clock.now() - start).as_secs_f64());
         if result.is_err() {
-            metrics.errors.with_label_values(&labels).inc();
+            self.errors.with_label_values(&labels).inc();
         }
         result
     }

@@ -5,8 +5,8 @@ use quorate_apiserver_registry::display::items;
 use serde_json::{Map, Value, json};
 
 use super::{Dialect, gnostic};
-use crate::discovery::hash;
 use crate::negotiate::JSON;
+use crate::respond::hash;
 
 /// Of what v2 says once and v3 at each use: shared parameters, and schemas for each media type.
 const MAX_REPEATED_BYTES: usize = 8 << 20;
@@ -27,7 +27,7 @@ impl Converted {
         Some(Self { tag: hash(&json), json, protobuf: gnostic::encode(Dialect::V3, &document).into() })
     }
 
-    pub(super) fn encoded(self, media_type: &str) -> Bytes {
+    pub(crate) fn encoded(self, media_type: &str) -> Bytes {
         if media_type == JSON { self.json } else { self.protobuf }
     }
 }

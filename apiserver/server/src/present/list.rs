@@ -46,7 +46,7 @@ impl Presenter {
         self.write_item(stored, &mut json)?;
         match self.output.encoding {
             Encoding::Json => Ok(json),
-            Encoding::Yaml => Ok(super::yaml::item(parsed(&json)?)),
+            Encoding::Yaml => Ok(crate::negotiate::yaml::item(parsed(&json)?)),
             Encoding::Protobuf => protobuf::list::item(self.list_schema()?, &parsed(&json)?).map_err(Status::internal),
             Encoding::Cbor => {
                 let mut out = Vec::with_capacity(json.len());

@@ -19,7 +19,7 @@ use quorate_raft_store::Revision;
 use ring::digest::{SHA256, digest};
 
 use crate::negotiate::Output;
-use crate::watch::EventKind;
+use crate::present::EventKind;
 
 const MAX_EVENT_BYTES: usize = 16 << 20;
 const MAX_OBJECT_BYTES: usize = 64 << 20;

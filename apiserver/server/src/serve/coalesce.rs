@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::DropGuard;
 
 use crate::audit::Trail;
-use crate::chain::revalidate::{REVOKED, Revalidation, Revocation};
+use crate::revocation::{REVOKED, Revalidation, Revocation};
 
 /// What rustls takes at once.
 const MAX_HELD_BYTES: usize = 64 << 10;

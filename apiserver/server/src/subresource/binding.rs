@@ -20,8 +20,8 @@ use quorate_apiserver_registry::Row;
 use serde_json::Value;
 
 use crate::call::Call;
-use crate::subresource::strategy::Door;
 use crate::verb::options::WriteOptions;
+use crate::verb::write::Door;
 use crate::{decode, respond};
 
 /// What the binding changes has been checked here. The pod's place is no wish of its owner's, so its generation stays.

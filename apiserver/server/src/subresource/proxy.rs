@@ -22,7 +22,7 @@ use quorate_raft_store::Consistency;
 use serde_json::Value;
 
 use crate::call::Call;
-use crate::relay;
+use crate::{relay, respond};
 use links::Links;
 
 pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
@@ -54,7 +54,7 @@ pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
 
 fn unreachable_status(error: NodeError) -> Status {
     match error {
-        NodeError::Dial { .. } | NodeError::Late { .. } | NodeError::Broken { .. } => relay::unreachable(error),
+        NodeError::Dial { .. } | NodeError::Late { .. } | NodeError::Broken { .. } => respond::unreachable(error),
         other => other.into(),
     }
 }

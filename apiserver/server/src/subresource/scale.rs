@@ -4,23 +4,19 @@ use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use quorate_api::field::{FieldError, FieldPath};
-use quorate_api::name::{GroupKind, Gvk};
-use quorate_api::object::{Object, StringMap, managers_of};
+use quorate_api::name::Gvk;
+use quorate_api::object::{Object, managers_of};
 use quorate_api::ownership::{self, FieldSet, Filter, Given, Managed, SCALE_VERSION, Shape, Versions, Write};
 use quorate_api::resource::Verb;
-use quorate_api::selector::{LabelSelector, SelectorError};
 use quorate_api::status::Status;
 use quorate_api::time::Time;
 use quorate_api::{codec, schema};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::Row;
-use quorate_apiserver_registry::custom::ScalePaths;
-use quorate_apiserver_registry::display::{AGE, NAME, age, integer, number_at, text_at};
+use quorate_apiserver_registry::display::{AGE, NAME, age, integer};
 use quorate_apiserver_registry::json::push_json;
 use quorate_apiserver_registry::strategy::Column;
-use quorate_apiserver_registry::table::MetaVersion;
-use quorate_apiserver_registry::table::{self, Include};
+use quorate_apiserver_registry::table::{self, Include, MetaVersion};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::Consistency;
 use serde_json::{Map, Value, json};
@@ -29,6 +25,7 @@ use crate::call::Call;
 use crate::decode;
 use crate::negotiate::{Form, Output};
 use crate::present::encoded;
+use crate::scale::{REPLICAS, paths, replicas_pointer, scale_of, scaled};
 use crate::verb::apply::{Configuration, is_apply, set_managers};
 use crate::verb::options::WriteOptions;
 use crate::verb::patch::{Patch, Target};
@@ -36,18 +33,8 @@ use crate::verb::update::check_path;
 use crate::verb::write::{Part, Writer, owners};
 use crate::verb::{get, not_allowed};
 
-const REPLICAS: &str = "/spec/replicas";
-
 fn scale_kind() -> Gvk {
     Gvk::new("autoscaling", "v1", "Scale")
-}
-
-fn paths(row: &Row) -> Option<&ScalePaths> {
-    row.custom.as_ref()?.spec.scale.as_ref()
-}
-
-fn replicas_pointer(row: &Row) -> String {
-    paths(row).map_or_else(|| REPLICAS.to_owned(), |paths| ScalePaths::pointer(&paths.spec_replicas_path))
 }
 
 /// What a manager who wrote `api_version` owns if it owns the replicas.
@@ -202,25 +189,6 @@ impl Versions for OneVersion {
     }
 }
 
-/// The object with the replicas that the scale asks for.
-pub(crate) fn scaled(row: &Row, old: &Object, scale: &Object) -> Result<Object, Status> {
-    let replicas = scale.get_i64(REPLICAS).ok().flatten().unwrap_or(0);
-    // A custom object is validated where it has its replicas.
-    if replicas < 0 && row.custom.is_none() {
-        let path = FieldPath::new("spec").child("replicas");
-        let error = FieldError::invalid(&path, replicas, "must be greater than or equal to 0");
-        return Err(Status::invalid(&GroupKind::new("autoscaling", "Scale"), scale.name(), &[error]));
-    }
-    let mut new = old.clone();
-    new.set(&replicas_pointer(row), replicas).map_err(Status::internal)?;
-    // A scale that names a version is judged by it, as any update.
-    new.set_resource_version(scale.resource_version().or(old.resource_version()));
-    if scale.uid().is_some() {
-        new.set_uid(scale.uid());
-    }
-    Ok(new)
-}
-
 /// How one request wants its scale.
 #[derive(Clone, Copy, Debug)]
 struct Shown {
@@ -267,44 +235,4 @@ impl Shown {
 
 fn partial(scale: &Value, version: MetaVersion) -> Value {
     json!({"kind": "PartialObjectMetadata", "apiVersion": version.api_version(), "metadata": scale["metadata"]})
-}
-
-pub(crate) fn scale_of(row: &Row, object: &Object) -> Result<Value, Status> {
-    let mut metadata = Map::new();
-    for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
-        if let Some(value) = object.metadata().and_then(|metadata| metadata.get(field)) {
-            metadata.insert(field.to_owned(), value.clone());
-        }
-    }
-    let wanted = number_at(object, &replicas_pointer(row));
-    let current = number_at(
-        object,
-        &ScalePaths::pointer(paths(row).map_or(".status.replicas", |paths| &paths.status_replicas_path)),
-    );
-    let mut spec = Map::new();
-    if wanted != 0 {
-        spec.insert("replicas".to_owned(), wanted.into());
-    }
-    let mut status = json!({"replicas": current});
-    let selector = match paths(row) {
-        Some(paths) => Ok(text_at(object, &ScalePaths::pointer(&paths.label_selector_path)).to_owned()),
-        None => selector_text(object.get("/spec/selector")),
-    };
-    let unread =
-        |error: SelectorError| Status::internal(format!("the selector of {} cannot be read: {error}", object.name()));
-    let selector = selector.map_err(unread)?;
-    if !selector.is_empty() {
-        status["selector"] = selector.into();
-    }
-    Ok(json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": metadata, "spec": spec, "status": status}))
-}
-
-/// A label selector in text form; a replication controller's is a plain map.
-fn selector_text(selector: Option<&Value>) -> Result<String, SelectorError> {
-    let Some(Value::Object(map)) = selector else { return Ok(String::new()) };
-    let has = |part: &str| map.get(part).is_some_and(|part| !part.is_string());
-    if has("matchLabels") || has("matchExpressions") {
-        return LabelSelector::from_json(selector).map(|selector| selector.to_string());
-    }
-    Ok(LabelSelector::from_map(StringMap::of(map)).to_string())
 }

@@ -2,20 +2,9 @@
 
 use quorate_api::object::Object;
 use quorate_apiserver_registry::keep::keep_metadata;
-use quorate_apiserver_registry::kinds::{self, DoorRules};
-use quorate_apiserver_registry::{Row, core};
+use quorate_apiserver_registry::{Row, core, kinds};
 
-use crate::verb::write::Part;
-
-/// What a door lets through and what it then demands.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Door {
-    /// Puts back what may not change here.
-    pub(crate) narrow: fn(new: &mut Object, old: &Object),
-    pub(crate) validate: DoorRules,
-    /// Whether `metadata.generation` counts what changes here.
-    pub(crate) counts_as_change: bool,
-}
+use crate::verb::write::{Door, Part};
 
 /// The part of the object behind a subresource, if it is a door.
 pub(crate) fn part(row: &Row, subresource: &str) -> Option<Part> {

@@ -4,8 +4,6 @@
 //! task while the client reads. What a request holds in memory is three chunks. A list with a limit is put together before
 //! it is answered, up to a size at which it stops with a continue token.
 
-mod remainders;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +26,6 @@ use crate::memory::{Charged, WAIT};
 use crate::negotiate::Form;
 use crate::present::{Chunk, Presenter, typed};
 use crate::server::Server;
-pub(crate) use remainders::Remainders;
 
 /// Stored bytes that make one chunk …
 const STEP_BYTES: usize = 208 << 10;

@@ -7,8 +7,8 @@
 
 mod bookmarks;
 mod charges;
+mod frames;
 mod options;
-mod pace;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -29,17 +29,17 @@ use super::read;
 use super::selection::Selection;
 use super::walk::{Sink, Walk};
 use crate::call::Call;
-use crate::chain::deleted_nodes::Revoked;
-use crate::chain::{Trusted, observe};
 use crate::fairness::Starting;
 use crate::memory::{Charge, Charged};
 use crate::present::{Chunk, typed};
-use crate::server::Server;
-use crate::watch::{Framer, transition};
-use crate::{compress, socket};
-pub(crate) use bookmarks::Bookmarks;
+use crate::request::Trusted;
+use crate::request::deadline::STALL_LIMIT;
+use crate::revocation::Revoked;
+use crate::server::{Server, pace};
+use crate::verb::watch::frames::{Framer, transition};
+use crate::{compress, request, socket};
+pub use bookmarks::Bookmarks;
 use options::WatchOptions;
-pub(crate) use pace::Pace;
 
 /// A watch without `timeoutSeconds` ends after this long plus up to as much again, as upstream.
 const MIN_WATCH: Duration = Duration::from_secs(1_800);
@@ -55,9 +55,6 @@ const INITIAL_STEP_BYTES: usize = 96 << 10;
 const SEATED_LIMIT: Duration = Duration::from_secs(5);
 /// Events are put together into chunks of about this size where many are waiting.
 const CHUNK_BYTES: usize = 12 << 10;
-/// A client that has no room for a chunk for so long is cut off: its watch ends, and it may resume from what it has
-/// read, as upstream's clients have to that stay behind.
-pub(crate) const STALL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let options = WatchOptions::parse(&call.query)?;
@@ -90,7 +87,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         framer: Framer::new(presenter, client.is_some(), call.server.metrics()),
         selection,
         options,
-        scope: observe::scope(&call.info),
+        scope: request::scope(&call.info),
         deadline: call.server.env().clock.now() + limit,
         revoked: call.parts.extensions.remove(),
         bookmarks: (!is_quiet).then(|| Bookmarks::of(&call.identity.user)),

@@ -7,7 +7,6 @@ mod admit;
 mod charged;
 mod commit;
 mod conflict_retry;
-pub(crate) mod conversion_replay;
 pub(crate) mod custom_validation;
 mod metadata;
 pub(crate) mod owners;
@@ -29,17 +28,16 @@ use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use quorate_apiserver_registry::custom::Custom;
 use quorate_apiserver_registry::guard::{GuardRequest, Guards};
 use quorate_apiserver_registry::keep::keep;
+use quorate_apiserver_registry::kinds::DoorRules;
 use quorate_apiserver_registry::ledger::{self, devices, reservation};
 use quorate_apiserver_registry::{Row, declared, gated};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
-use crate::backup::history;
 use crate::call::Call;
-use crate::chain::stages::Stage;
 use crate::ipv6_ranges::Ipv6Ranges;
 use crate::memory::weight;
-use crate::subresource::strategy::Door;
+use crate::request::stages::Stage;
 use commit::Race;
 pub(crate) use commit::{Refused, Step};
 pub(crate) use conflict_retry::Contest;
@@ -54,6 +52,16 @@ pub(crate) type Transform<'a> = dyn Fn(&Object) -> Result<Object, Status> + Send
 
 /// What to create where there is nothing to change.
 pub(crate) type Create<'a> = dyn Fn() -> Result<Object, Status> + Send + Sync + 'a;
+
+/// What a door lets through and what it then demands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Door {
+    /// Puts back what may not change here.
+    pub(crate) narrow: fn(new: &mut Object, old: &Object),
+    pub(crate) validate: DoorRules,
+    /// Whether `metadata.generation` counts what changes here.
+    pub(crate) counts_as_change: bool,
+}
 
 /// Which part of an object an update is about.
 #[derive(Clone, Copy, Debug)]
@@ -200,9 +208,11 @@ impl<'a> Writer<'a> {
         let request = self.admission(Operation::Create, &name, None);
         self.drop_gated(&mut object, None);
         if self.row.has_status() && !strategy.keep_status_on_create {
-            if self.row.custom.is_some() && self.call.query.flag(history::RESTORE_STATUS) {
-                Box::pin(history::authorize_status_restore(self.call)).await?;
-            } else {
+            let is_kept = match self.call.routes.keeps_status.filter(|_| self.row.custom.is_some()) {
+                Some(keeps_status) => keeps_status(self.call).await?,
+                None => false,
+            };
+            if !is_kept {
                 object.remove("/status");
             }
         }
@@ -233,7 +243,7 @@ impl<'a> Writer<'a> {
         // Upstream defaults them once more as it reads what it stored, so these are not validated.
         inherit_labels(&mut object, labels_from);
         self.warn((strategy.warnings)(&object, None));
-        if self.call.server.warns_of_unsupported() {
+        if self.call.server.settings().warns_of_unsupported {
             self.warn(crate::unsupported::warnings(&object));
         }
         self.validate(&request, &object).await?;
@@ -506,7 +516,7 @@ impl<'a> Writer<'a> {
     fn drop_gated(&self, new: &mut Object, old: Option<&Object>) {
         let server = &self.call.server;
         let warnings = gated::drop_fields(&self.row.resource.storage, new, old, server.settings().pod_groups);
-        if server.warns_of_unsupported() {
+        if server.settings().warns_of_unsupported {
             self.warn(warnings);
         }
     }

@@ -1,6 +1,6 @@
 //! Reads a member's feed, or the plain watches that stand for it where the API server has none.
 //!
-//! The format is described in `apiserver/server/src/node_feed/journal.rs`.
+//! The format is described in `apiserver/services/src/node_feed/journal.rs`.
 
 mod frames;
 

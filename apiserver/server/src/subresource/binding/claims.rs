@@ -22,8 +22,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::subresource::strategy::Door;
-use crate::verb::write::{Part, Refused, Writer};
+use crate::verb::write::{Door, Part, Refused, Writer};
 
 /// Keeps an allocated claim until the claim controller has released its devices.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";

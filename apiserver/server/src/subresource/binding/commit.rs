@@ -13,7 +13,7 @@ use super::claims::{self, ClaimBinding};
 use super::{BOUND, bound};
 use crate::binding_guards::{Objection, Verdict};
 use crate::call::Call;
-use crate::chain::stages::Stage;
+use crate::request::stages::Stage;
 use crate::verb::write::owners::Owners;
 use crate::verb::write::{Contest, Part, Refused, Writer};
 

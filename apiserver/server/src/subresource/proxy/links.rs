@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 
-use crate::relay;
+use crate::respond;
 
 /// A page that is longer, packed, unpacked or rewritten, passes as it is.
 const PAGE_BYTES_MAX: usize = 4 << 20;
@@ -38,7 +38,7 @@ pub(super) struct Links {
 impl Links {
     pub(super) async fn rewrite(self, mut response: Response<Body>) -> Result<Response<Body>, Status> {
         if let Some(location) = response.headers_mut().get_mut(LOCATION) {
-            *location = HeaderValue::from_bytes(&self.link(location.as_bytes())).map_err(relay::unreachable)?;
+            *location = HeaderValue::from_bytes(&self.link(location.as_bytes())).map_err(respond::unreachable)?;
             return Ok(response);
         }
         let is_html =
@@ -49,7 +49,7 @@ impl Links {
         let (mut head, mut body) = response.into_parts();
         let mut sent = Vec::new();
         while let Some(frame) = body.frame().await {
-            sent.extend_from_slice(&frame.map_err(relay::unreachable)?.into_data().unwrap_or_default());
+            sent.extend_from_slice(&frame.map_err(respond::unreachable)?.into_data().unwrap_or_default());
             if sent.len() > PAGE_BYTES_MAX {
                 let whole = stream::iter([Ok(Frame::data(sent.into()))]).chain(BodyStream::new(body));
                 return Ok(Response::from_parts(head, Body::boxed(StreamBody::new(whole))));

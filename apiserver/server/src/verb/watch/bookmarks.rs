@@ -26,18 +26,18 @@ pub(super) fn are_needless(call: &Call) -> bool {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bookmarks {
+pub struct Bookmarks {
     phase: u64,
 }
 
 impl Bookmarks {
-    pub(crate) fn of(user: &str) -> Self {
+    pub fn of(user: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         user.hash(&mut hasher);
         Self { phase: hasher.finish() }
     }
 
-    pub(crate) fn next_in(self, server: &Server) -> Duration {
+    pub fn next_in(self, server: &Server) -> Duration {
         if !server.is_crowded() {
             return INTERVAL_MIN;
         }

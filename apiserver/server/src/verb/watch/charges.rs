@@ -10,7 +10,7 @@ use quorate_raft_store::{Change, Event};
 use super::{CHUNK_BYTES, STALL_LIMIT, Stop, Stream};
 use crate::memory::weight::{self, LARGE_BYTES, READ_COPIES};
 use crate::memory::{Account, Charge, WAIT, offload};
-use crate::watch::EventKind;
+use crate::present::EventKind;
 
 /// A watch that cannot send for so long keeps events that nobody else needs any more.
 const BEHIND: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use quorate_apiserver_storage::Stored;
 use quorate_raft_store::Consistency;
 
 use super::{Refused, Writer, metadata};
-use crate::subresource::scale;
+use crate::scale;
 
 impl Writer<'_> {
     pub(crate) fn admission<'b>(

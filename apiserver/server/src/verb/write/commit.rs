@@ -8,7 +8,7 @@ use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction}
 
 use super::Writer;
 use super::versions::MAX_RECORD_BYTES;
-use crate::chain::stages::Stage;
+use crate::request::stages::Stage;
 
 /// What an attempt came to.
 #[derive(Debug)]

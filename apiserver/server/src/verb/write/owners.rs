@@ -12,7 +12,7 @@ use quorate_apiserver_registry::{Registry, Row, owned};
 use serde_json::{Map, Value};
 
 use super::Writer;
-use crate::verb::write::conversion_replay::Conversions;
+use crate::call::conversion_replay::Conversions;
 
 /// How a write comes by its managers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,6 @@
 //! The stored Lease is valid, so defaults, field managers and validation would change nothing but two times. Admission
 //! runs as for any write, and the commit compares the revision that was read. Whatever is unusual takes the full path.
 
-mod batch;
-pub(crate) mod capacity;
-mod repeat;
 pub(crate) mod stream;
 
 use bytes::Bytes;
@@ -19,9 +16,9 @@ use quorate_raft_store::Consistency;
 use serde_json::{Map, Value, json};
 
 use super::{Writer, open};
-use crate::chain::stages::Stage;
 use crate::fairness::Unseat;
-pub(crate) use batch::Renewals;
+use crate::renewals::repeat;
+use crate::request::stages::Stage;
 
 const RENEW_TIME: &str = "renewTime";
 /// Keeps a full batch within one transaction.

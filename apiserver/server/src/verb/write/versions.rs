@@ -9,9 +9,9 @@ use quorate_apiserver_storage::{Stored, stored_status};
 
 use super::owners::{Owners, encodes_managers};
 use super::{Refused, Writer, open};
+use crate::call::conversion_replay;
 use crate::convert_on_read;
 use crate::memory::weight::COPIES;
-use crate::verb::write::conversion_replay;
 
 /// The largest stored object, far enough below the limit of a transaction.
 pub(super) const MAX_RECORD_BYTES: usize = 8 << 20;

@@ -24,7 +24,6 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Method, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use parking_lot::Mutex;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_admission::Operation;
@@ -32,17 +31,16 @@ use quorate_apiserver_auth::authorize::{Detail, Opinion};
 use quorate_apiserver_outbound::body::{Body, RequestBody};
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_storage::Stored;
-use quorate_env::clock::Instant;
 use serde_json::json;
 use tokio::sync::oneshot;
 
-use super::batch::{Alarm, Queued, Written};
-use super::{Asked, RENEW_TIME, is_canonical, is_node_lease, repeat};
-use crate::call::{Call, Lasting};
-use crate::chain::deleted_nodes::Revoked;
-use crate::join::probes;
+use super::{Asked, RENEW_TIME, is_canonical, is_node_lease};
+use crate::call::Call;
 use crate::memory::Charged;
 use crate::present::typed;
+use crate::renewals::{Alarm, Queued, Written, repeat};
+use crate::request::Lasting;
+use crate::revocation::Revoked;
 use crate::verb::write::{Writer, open};
 
 const MEDIA_TYPE: &str = "application/vnd.quorate.renewals";
@@ -62,16 +60,12 @@ enum Answer {
     Queued,
 }
 
-/// The latest frame of each [`Answer`], and when they were made.
-#[derive(Debug, Default)]
-pub(super) struct Answers(Mutex<Option<([Bytes; 2], Instant)>>);
-
 impl Answer {
     fn frame(self, call: &Call) -> Bytes {
         let (now, mut latest) = (call.server.env().clock.now(), call.server.renewals().answers.0.lock());
         latest.take_if(|(_, made)| now >= *made + ANSWER_LIFE);
         let make = || {
-            let tag = probes::tag(call).unwrap_or_default();
+            let tag = call.routes.probes.and_then(|probes| (probes.tag)(call)).unwrap_or_default();
             (["+", "~"].map(|sign| [sign, &tag].concat().into()), now)
         };
         latest.get_or_insert_with(make).0[self as usize].clone()

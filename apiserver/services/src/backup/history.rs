@@ -1,0 +1,231 @@
+//! `GET /quorate/v1/history`: objects as they were, from the member's backups.
+//!
+//! `?group=&resource=&namespace=&name=` names one object, and `?namespace=` alone a namespace with all that was in it.
+//! `at=TIME` asks for the state at that time, and `since=TIME` for that and the later versions. Of a namespace these
+//! are summarised, and `volumes=true` adds the PersistentVolumes.
+//!
+//! The caller needs the path, since an earlier namespace of the same name may have been another tenant's, and gets only
+//! objects that it may read today. The answer can take minutes, so it starts at once with white space and reports a failure
+//! in its field `error`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, Response};
+use jiff::Timestamp;
+use quorate_api::status::Status;
+use quorate_apiserver_outbound::body::{Body, BodySender};
+use quorate_apiserver_pki::attributes::{Attributes, Decision};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_server::call::Call;
+use quorate_apiserver_server::memory;
+use quorate_apiserver_server::request::deadline::ReadWithin;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_server::verb::not_allowed;
+use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
+use quorate_apiserver_storage::{Home, Stored};
+use quorate_env::blocking;
+use quorate_raft_store::backup::Version;
+use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+pub const PATH: &str = "/quorate/v1/history";
+/// White space keeps the connection open, and shows when the client has gone.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
+const ANY: &str = "*";
+const VOLUMES: &str = "persistentvolumes";
+/// What the stored form of an object contains once its deletion has begun.
+pub const DELETION_MARKER: &str = r#""deletionTimestamp":""#;
+/// The option of a create that keeps the status of a custom resource, so that its operator never sees it without one.
+pub const RESTORE_STATUS: &str = "restoreStatus";
+/// Answers that are being made or sent. Each can take hundreds of megabytes.
+const ANSWERS_MAX: usize = 2;
+/// For making and reading an answer: a client that reads nothing must not keep its permit.
+const ANSWER_LIMIT: Duration = Duration::from_hours(1);
+
+/// What the backups are asked.
+#[derive(Clone, Debug)]
+pub struct Question {
+    /// Keys of the store, in which `*` stands for anything between two slashes.
+    pub patterns: Vec<String>,
+    pub time: Timestamp,
+    /// The changes after `time` are wanted too.
+    pub with_changes: bool,
+    /// If set, a summary of the changes is enough, without the keys of these patterns.
+    pub summary_except: Option<Vec<String>>,
+}
+
+/// The time from which on the backups could answer, and the versions; or why they cannot.
+pub type Answer = BoxFuture<'static, Result<(Timestamp, Vec<Version>), String>>;
+
+/// The member's backups.
+pub struct Source {
+    ask: Box<dyn Fn(Question) -> Answer + Send + Sync>,
+    answers: Arc<Semaphore>,
+    tenant_shares: KeyedSemaphore<{ ANSWERS_MAX / 2 }>,
+}
+
+impl Source {
+    pub fn new(ask: impl Fn(Question) -> Answer + Send + Sync + 'static) -> Self {
+        Self {
+            ask: Box::new(ask),
+            answers: Arc::new(Semaphore::new(ANSWERS_MAX)),
+            tenant_shares: KeyedSemaphore::new(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Source").finish_non_exhaustive()
+    }
+}
+
+/// What the caller is shown.
+struct Asked {
+    identity: Identity,
+    namespace: String,
+    /// The key of the one object, if it is about one.
+    key: Option<Bytes>,
+}
+
+pub(crate) async fn handle(source: Option<&Source>, call: &Call) -> Result<Response<Body>, Status> {
+    if call.parts.method != Method::GET {
+        return Err(not_allowed());
+    }
+    let source = source.ok_or_else(Status::unknown_resource)?;
+    let [group, resource, namespace, name, at, since] =
+        ["group", "resource", "namespace", "name", "at", "since"].map(|key| call.query.get(key));
+    let is_one = !resource.is_empty() && !name.is_empty();
+    let is_namespace = !namespace.is_empty() && [group, resource, name].concat().is_empty();
+    let is_plain = [group, resource, namespace].iter().all(|part| !part.contains(['/', '*'])) && !name.contains('/');
+    if !(is_one || is_namespace) || !is_plain || at.is_empty() == since.is_empty() {
+        return Err(Status::bad_request("expected resource and name, or a namespace, with at or since"));
+    }
+    // Its keys are those of the group "", whose rights would not be checked.
+    if group == "core" {
+        return Err(Status::bad_request("the core group has the empty name; leave out group"));
+    }
+    let time = [at, since].concat().parse::<Timestamp>();
+    let time = time.map_err(|_| Status::bad_request("expected a time such as 2026-01-02T15:04:05Z"))?;
+    let key = is_one.then(|| Home::new(group, resource).object(namespace, name));
+    let mut keys = match &key {
+        Some(key) => {
+            let right = Attributes { namespace, name, ..Attributes::resource(&call.identity, "get", group, resource) };
+            call.require(&right).await?;
+            vec![key.clone()]
+        }
+        None => vec![Home::new("", "namespaces").object("", namespace), Home::new(ANY, ANY).object(namespace, ANY)],
+    };
+    if is_namespace && call.query.flag("volumes") {
+        keys.push(Home::new("", VOLUMES).object("", ANY));
+    }
+    let pattern = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
+    let patterns = keys.iter().map(pattern).collect();
+    let summary_except = (is_namespace && !since.is_empty()).then(|| {
+        let homes = [Home::new("", "events"), Home::new("coordination.k8s.io", "leases")];
+        homes.iter().map(|home| pattern(&home.object(namespace, ANY))).collect()
+    });
+    let share = super::tenant_share(call, &source.tenant_shares).await?;
+    let permit = source
+        .answers
+        .clone()
+        .try_acquire_owned()
+        .map_err(|_busy| Status::too_many_requests("other requests for history are being answered", 1))?;
+    let found = (source.ask)(Question { patterns, time, with_changes: !since.is_empty(), summary_except });
+    let (server, asked) =
+        (call.server.clone(), Asked { identity: call.identity.clone(), namespace: namespace.to_owned(), key });
+    let (sender, body) = Body::channel();
+    let clock = server.env().clock.clone();
+    let answer = async move { asked.answer(&server, found.await?).await }.boxed();
+    call.server.requests().spawn_until_cancelled("history", send(answer, sender, [permit, share], clock));
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.extensions_mut().insert(ReadWithin(ANSWER_LIMIT));
+    Ok(response)
+}
+
+/// Admission rules for the status subresource do not see a create, so the right to write the status is not enough: the
+/// caller must also be one who may undo.
+pub(crate) async fn keeps_status(call: &Call) -> Result<bool, Status> {
+    if !call.query.flag(RESTORE_STATUS) {
+        return Ok(false);
+    }
+
+    call.require(&Attributes { verb: "update", subresource: "status", ..call.attributes() }).await?;
+    call.require(&Attributes::path(&call.identity, "get", PATH)).await?;
+    Ok(true)
+}
+
+async fn send(
+    mut answer: BoxFuture<'static, Result<String, String>>,
+    sender: BodySender,
+    permits: [OwnedSemaphorePermit; 2],
+    clock: quorate_env::Clock,
+) {
+    let answer = loop {
+        match clock.timeout(KEEP_ALIVE, &mut answer).await {
+            Ok(answer) => break answer.unwrap_or_else(|error| json!({"error": error}).to_string()),
+            Err(_elapsed) if sender.send(Bytes::from_static(b"\n")).await.is_ok() => {}
+            Err(_elapsed) => return,
+        }
+    };
+    if sender.send(memory::attach(Bytes::from(answer), permits)).await.is_ok() {
+        sender.end();
+    }
+}
+
+/// The group and the resource of an object's key; none for the server's own records.
+fn resource_of(key: &[u8]) -> Option<(String, String)> {
+    let mut parts = std::str::from_utf8(key).ok()?.split('/').skip(1);
+    let (group, resource) = (parts.next().filter(|group| *group != "-")?, parts.next()?);
+    Some((if group == "core" { String::new() } else { group.to_owned() }, resource.to_owned()))
+}
+
+impl Asked {
+    async fn answer(&self, server: &Server, (from, versions): (Timestamp, Vec<Version>)) -> Result<String, String> {
+        let (mut shown, mut decided) = (Vec::new(), BTreeMap::new());
+        for version in versions {
+            let Some(resource) = resource_of(&version.key) else { continue };
+            if self.key.is_none() && !decided.contains_key(&resource) {
+                decided.insert(resource.clone(), self.may_list(server, &resource.0, &resource.1).await);
+            }
+            if self.key.as_ref().map_or_else(|| decided[&resource], |key| *key == version.key) {
+                shown.push((resource, version));
+            }
+        }
+        // Judged by rights alone: whether anything was left out would tell what there was.
+        let is_complete = self.key.is_some() || self.may_list(server, ANY, ANY).await;
+        blocking(move || {
+            let items = shown.into_iter().map(|(resource, version)| Ok(item(resource, version)?.to_string()));
+            let items = items.collect::<Result<Vec<_>, String>>()?.join(",");
+            Ok(format!(r#"{{"from":"{from}","complete":{is_complete},"items":[{items}]}}"#))
+        })
+        .await
+    }
+
+    async fn may_list(&self, server: &Server, group: &str, resource: &str) -> bool {
+        // A Role in the namespace must not reveal the volumes of the cluster.
+        let namespace = if (group, resource) == ("", VOLUMES) { "" } else { self.namespace.as_str() };
+        let (verb, name) = if (group, resource) == ("", "namespaces") { ("get", namespace) } else { ("list", "") };
+        let right = Attributes { namespace, name, ..Attributes::resource(&self.identity, verb, group, resource) };
+        matches!(server.authorizer().authorize(&right).boxed().await, Decision::Allow)
+    }
+}
+
+fn item(
+    (group, resource): (String, String),
+    Version { key, value, revision, at, .. }: Version,
+) -> Result<Value, String> {
+    let name = String::from_utf8_lossy(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default()).into_owned();
+    let object = value.map(|value| Stored::from_parts(key, value, revision)?.body_as::<Value>()).transpose();
+    let object = object.map_err(|error| error.to_string())?;
+    Ok(
+        json!({"group": group, "resource": resource, "name": name, "revision": revision.0, "time": at.map(|at| at.to_string()), "object": object}),
+    )
+}

@@ -1,0 +1,121 @@
+//! `POST /quorate/v1/members`: changes of who the members are, by whoever may do everything.
+
+use http::{Response, StatusCode};
+use quorate_api::status::{Reason, Status};
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::attributes::Attributes;
+use quorate_apiserver_server::call::Call;
+use quorate_apiserver_server::respond;
+use quorate_raft_store::{MemberError, MemberId, Role, Store};
+use serde::Deserialize;
+
+use crate::join;
+
+/// Members are named; their addresses are those of their stores.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
+enum Change {
+    Add {
+        name: String,
+        address: String,
+        #[serde(default)]
+        learner: bool,
+    },
+    /// Lets one machine join as a member, if it shows what has this SHA-256 digest. `?tokenUid=` names the Secret of its
+    /// bootstrap token.
+    Invite {
+        digest: String,
+    },
+    Promote {
+        name: String,
+    },
+    Update {
+        name: String,
+        address: String,
+    },
+    Remove {
+        name: String,
+        #[serde(default)]
+        force: bool,
+    },
+    /// By a learner that has caught up.
+    Replace {
+        name: String,
+        by: String,
+    },
+    /// Hands leadership to this member. Only the leader can.
+    Transfer {
+        name: String,
+    },
+}
+
+/// Answers with what `GET /quorate/v1/status` would say then.
+pub(crate) async fn change(call: &mut Call) -> Result<Response<Body>, Status> {
+    call.require(&Attributes::resource(&call.identity, "*", "*", "*")).await?;
+    let body = call.read_body().await?;
+    let change: Change = serde_json::from_slice(&body)
+        .map_err(|error| Status::bad_request(format!("the body must hold an action on a member: {error}")))?;
+    let store = call.server.storage().store();
+    tracing::info!(?change, by = call.identity.user, "the members are to change");
+    apply(call, change).await?;
+    Ok(respond::json(StatusCode::OK, &join::status_answer(&store.status())))
+}
+
+async fn apply(call: &Call, change: Change) -> Result<(), Status> {
+    let storage = call.server.storage();
+    let store = storage.store();
+    let id = |name: &str| find(store, name);
+    let changed = match &change {
+        Change::Add { name, address, learner } => store.add_member(name, address, *learner).await.map(drop),
+        Change::Invite { digest } => {
+            return join::invitation::create(storage, digest, call.query.get("tokenUid")).await;
+        }
+        Change::Promote { name } => store.promote_member(id(name)?).await,
+        Change::Update { name, address } => store.move_member(id(name)?, address).await,
+        Change::Remove { name, force } => store.remove_member(id(name)?, *force).await,
+        Change::Replace { name, by } => store.replace_member(id(name)?, id(by)?).await,
+        Change::Transfer { name } => return transfer(store, name).await,
+    };
+    changed.map_err(refusal)
+}
+
+async fn transfer(store: &Store, name: &str) -> Result<(), Status> {
+    let (to, status) = (find(store, name)?, store.status());
+    let conflict = |message: String| Err(Status::failure(Reason::Conflict, message));
+    if status.leader != Some(status.member) {
+        return conflict(format!("{} is not the leader; send this request to the leader", status.name));
+    }
+    if !status.members.iter().any(|member| member.id == to && member.role == Role::Voter && !member.witness) {
+        return conflict(format!("{name} is a learner or a witness, and cannot lead"));
+    }
+    if to != status.member && !store.transfer_leadership_to(to).await {
+        return Err(Status::timeout(&format!("{name} has not taken over"), 0));
+    }
+    Ok(())
+}
+
+fn find(store: &Store, name: &str) -> Result<MemberId, Status> {
+    let members = store.status().members;
+    if let Some(member) = members.iter().find(|member| member.name == name) {
+        return Ok(member.id);
+    }
+    let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    Err(Status::failure(Reason::NotFound, format!("there is no member {name:?}; the members are {}", names.join(", "))))
+}
+
+pub(crate) fn refusal(error: MemberError) -> Status {
+    match error {
+        MemberError::NotFound => Status::failure(Reason::NotFound, error.to_string()),
+        MemberError::Unavailable(_) => Status::service_unavailable(error.to_string()),
+        MemberError::FateUnknown(_) => Status::timeout(&error.to_string(), 0),
+        MemberError::AddressTaken
+        | MemberError::NameTaken
+        | MemberError::NotLearner
+        | MemberError::NotCaughtUp
+        | MemberError::TooManyLearners
+        | MemberError::LastMember
+        | MemberError::QuorumAtRisk
+        | MemberError::NoAddress
+        | MemberError::OldVersion => Status::failure(Reason::Conflict, error.to_string()),
+    }
+}
