@@ -32,6 +32,8 @@ use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, request_body};
 use quorate_apiserver_pki::identity::{Identity, MASTERS, Peer};
 use quorate_env::Scope;
+use quorate_env::fair_pool::Permit;
+use quorate_net::Acceptor;
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
@@ -43,7 +45,7 @@ use crate::memory::{self, Budget, Limit, Rank, STREAM_WINDOW_BYTES};
 use crate::request::deadline::ReadWithin;
 use crate::respond;
 use crate::server::Server;
-use shares::{Place, Shares};
+use shares::Shares;
 use slots::{Slot, Slots};
 
 /// Connections that wait to be accepted. Beyond it the kernel drops them, and their clients try again only after a second.
@@ -96,41 +98,36 @@ impl Server {
             let shares = Shares::of(most);
             let (authenticated, unauthenticated) = (Slots::of(most), &self.memory().unauthenticated);
             let id = Arc::as_ptr(&slots).addr();
+            let mut incoming = Acceptor::new(listener, &self.env().clock, ACCEPT_PAUSE)
+                .on_error(|error| tracing::warn!(%error, "accepting a connection failed"));
             loop {
                 let next = async {
                     let slot = Arc::clone(&slots).acquire_owned().await;
                     unauthenticated.ready().await;
-                    (slot, listener.accept().await)
+                    (slot, incoming.accept().await)
                 };
-                let (Ok(slot), accepted) = (tokio::select! {
+                let (Ok(slot), (stream, address)) = (tokio::select! {
                     next = next => next,
                     () = self.closing().cancelled() => break,
                 }) else {
                     break;
                 };
-                match accepted {
-                    Ok((stream, address)) => {
-                        let connection = Connection { server: self.clone(), acceptor: acceptor.clone(), address };
-                        // The next client must find a slot, if only to be told that there is none for it.
-                        if slots.available_permits() == 0 {
-                            unauthenticated.evict_oldest(id);
-                        }
-                        let seen = Seen::new(shares.clone(), authenticated.clone(), Footprint::new(self.memory(), id));
-                        scope.spawn_until_cancelled("connection", async move {
-                            let server = connection.server.clone();
-                            server.connections().fetch_add(1, Ordering::Relaxed);
-                            connection.run(stream, seen).await;
-                            server.connections().fetch_sub(1, Ordering::Relaxed);
-                            drop(slot);
-                        });
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "accepting a connection failed");
-                        self.env().clock.sleep(ACCEPT_PAUSE).await;
-                    }
+
+                let connection = Connection { server: self.clone(), acceptor: acceptor.clone(), address };
+                // The next client must find a slot, if only to be told that there is none for it.
+                if slots.available_permits() == 0 {
+                    unauthenticated.evict_oldest(id);
                 }
+                let seen = Seen::new(shares.clone(), authenticated.clone(), Footprint::new(self.memory(), id));
+                scope.spawn_until_cancelled("connection", async move {
+                    let server = connection.server.clone();
+                    server.connections().fetch_add(1, Ordering::Relaxed);
+                    connection.run(stream, seen).await;
+                    server.connections().fetch_sub(1, Ordering::Relaxed);
+                    drop(slot);
+                });
             }
-            drop(listener);
+            drop(incoming);
             self.finish(&scope, &slots).await;
         })
     }
@@ -154,7 +151,7 @@ pub(crate) struct Seen {
     intake: Arc<intake::Intake>,
     shares: Shares,
     /// In the share of the first user who has asked.
-    place: OnceLock<Vec<Place>>,
+    place: OnceLock<Vec<Permit>>,
     slots: Slots,
     slot: Mutex<Option<Slot>>,
     footprint: Arc<Footprint>,

@@ -12,9 +12,8 @@ use quorate_apiserver_outbound::body::{Body, BodySender};
 use quorate_apiserver_pki::attributes::Attributes;
 use quorate_apiserver_server::call::Call;
 use quorate_apiserver_server::verb::not_allowed;
-use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
 use quorate_apiserver_storage::read_status;
-use quorate_env::Clock;
+use quorate_env::{Clock, KeyedSemaphore};
 use quorate_raft_store::backup::Snapshot;
 use tokio::sync::OwnedSemaphorePermit;
 

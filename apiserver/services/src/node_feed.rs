@@ -30,7 +30,7 @@ use quorate_apiserver_server::revocation::Revoked;
 use quorate_apiserver_server::server::Server;
 use quorate_apiserver_server::verb::not_allowed;
 use quorate_apiserver_server::verb::watch::Bookmarks;
-use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
+use quorate_env::KeyedSemaphore;
 use quorate_raft_store::Consistency;
 
 use follower::Feed;

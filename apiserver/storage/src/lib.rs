@@ -16,7 +16,6 @@ pub mod continuation;
 pub mod fence;
 pub mod key;
 pub mod key_lock;
-pub mod keyed_semaphore;
 pub mod metrics;
 pub mod namespaces;
 pub mod pods_by_node;

@@ -8,7 +8,7 @@ use quorate_api::object::Object;
 use quorate_api::patch::go_text;
 use quorate_apiserver_registry::custom::{Custom, ScalePaths};
 use quorate_apiserver_registry::expression_budget::aside;
-use quorate_apiserver_storage::keyed_semaphore::KeyedSemaphore;
+use quorate_env::KeyedSemaphore;
 use quorate_validation::{Stopwatch, Validator, Write};
 use serde_json::Value;
 use tokio::sync::Semaphore;
