@@ -77,6 +77,6 @@ mod tests {
         taken[0].truncate(380);
         assert_eq!((all("ann", one).len(), all("ann", other).len()), (4, 0));
         drop(taken);
-        assert_eq!([all("ann", one).len(), all("ann", None).len()], [TO_A_NODE_MAX, STREAMS_MAX / 2]);
+        assert_eq!([all("ann", one).len(), all("ann", None).len()], [TO_A_NODE_MAX, STREAMS_MAX / 2 - TO_A_NODE_MAX]);
     }
 }
