@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use quorate_env::{Backoff, Env, Scope};
-use quorate_reflector::{Config, Error, Event};
+use quorate_reflector::{Event, Failure, Retry, Stage, Watch};
 use serde_json::{Value, json};
 
+use crate::client;
 use crate::model::Model;
 use crate::rows::{self, federation, items, text};
-use crate::{cause, client};
 
 /// The newest events that are kept. An object's older ones are looked up when it is opened.
 const EVENTS_MAX: usize = 1000;
 const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(2);
 /// After 403 and 404, which last until an administrator acts.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+const RETRY: Retry = Retry { refused: Some(REFUSED_PAUSE), ..Retry::between(RETRY_MIN, Duration::from_secs(2)) };
 const FEDERATION: &str = "federation.quorate.io/v1alpha1";
 
 #[derive(Clone, Copy)]
@@ -79,17 +79,14 @@ impl Kind {
         <DynamicObject as kube::Resource>::url_path(&self.resource(), namespace.filter(|_| self.is_namespaced))
     }
 
-    fn source(&self, client: &kube::Client, namespace: Option<&str>) -> (Api<DynamicObject>, Config) {
-        let (client, config) = (client.clone(), Config::default());
-        match namespace.filter(|_| self.is_namespaced) {
-            _ if self.name == ROUTE => {
-                let plural = format!("clusters/all/proxy{}", self.collection(namespace));
-                let view = ApiResource { plural, ..ON_A_HUB[0].resource() };
-                (Api::all_with(client, &view), config.labels(federation::SOURCE_LABEL))
-            }
-            Some(namespace) => (Api::namespaced_with(client, namespace, &self.resource()), config),
-            None => (Api::all_with(client, &self.resource()), config),
+    fn watch(&self, client: &kube::Client, namespace: Option<&str>, env: &Env) -> Watch {
+        let path = self.collection(namespace);
+        if self.name != ROUTE {
+            return Watch::at(client, &path, env);
         }
+
+        let view = format!("{}/all/proxy{path}", ON_A_HUB[0].collection(None));
+        Watch::at(client, &view, env).labels(federation::SOURCE_LABEL)
     }
 
     fn key(&self, object: &Value) -> String {
@@ -106,9 +103,9 @@ pub(crate) fn start(client: &kube::Client, namespace: Option<&str>, model: &Mode
         let (client, namespace) = (client.clone(), namespace.map(str::to_owned));
         let (model, env, scope) = (model.clone(), env.clone(), scope.clone());
         move |kind: Kind| {
-            let (api, config) = kind.source(&client, namespace.as_deref());
+            let watch = kind.watch(&client, namespace.as_deref(), &env);
             let table = Table::new(kind, model.clone());
-            scope.spawn_lasting_until_cancelled(kind.name, table.follow(api, config, env.clone()));
+            scope.spawn_lasting_until_cancelled(kind.name, table.follow(watch));
         }
     };
     EVERYWHERE.into_iter().for_each(&follow);
@@ -147,33 +144,16 @@ impl Table {
         Self { kind, model, keys: BTreeMap::new(), by_time: BTreeSet::new(), unconfirmed: BTreeSet::new() }
     }
 
-    async fn follow(mut self, api: Api<DynamicObject>, config: Config, env: Env) {
-        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
-        loop {
-            let decode = |json: &[u8]| serde_json::from_slice::<Value>(json);
-            let mut events = quorate_reflector::watcher_with(api.clone(), config.clone(), decode);
-            while let Some(event) = events.next().await {
-                let error = match event {
-                    Ok(event) => {
-                        if matches!(event, Event::InitDone | Event::Apply(_)) {
-                            backoff.reset();
-                        }
-                        self.apply(event);
-                        continue;
-                    }
-                    Err(error) => error,
-                };
-                let (code, message) = describe(&error);
-                tracing::debug!(kind = self.kind.name, code, message, "a watch failed");
-                // An outage leaves the watch resumable, and the page reports it from the members' status. After any
-                // other answer the version may be useless, for example because the cluster was restored.
-                let is_outage = matches!(code, 0 | 429 | 503);
-                if !is_outage && code != 410 || matches!(error, Error::InitialListFailed(_)) {
-                    self.model.put("watches", self.kind.name, &json!({"code": code, "message": message}));
-                }
-                env.clock.sleep(if matches!(code, 403 | 404) { REFUSED_PAUSE } else { backoff.next_delay() }).await;
-                if !is_outage {
-                    break;
+    async fn follow(mut self, watch: Watch) {
+        // After any answer but an outage the version may be useless, for example because the cluster was restored.
+        let mut results = watch.retry(RETRY).relist_if(|failure| !is_outage(failure)).results();
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(event) => self.apply(event),
+                Err(failure) if failure.stage != Stage::List && (is_outage(&failure) || failure.is_expired()) => {}
+                Err(Failure { error, .. }) => {
+                    let problem = json!({"code": error.code().unwrap_or(0), "message": error.message()});
+                    self.model.put("watches", self.kind.name, &problem);
                 }
             }
         }
@@ -216,16 +196,9 @@ impl Table {
     }
 }
 
-/// The HTTP status, or 0 without one, and the message.
-fn describe(error: &Error) -> (u16, String) {
-    match error {
-        Error::InitialListFailed(error) | Error::WatchStartFailed(error) | Error::WatchFailed(error) => match error {
-            kube::Error::Api(status) => (status.code, status.message.clone()),
-            other => (0, cause(other)),
-        },
-        Error::WatchError(status) => (status.code, status.message.clone()),
-        Error::NoResourceVersion => (0, error.to_string()),
-    }
+/// An outage leaves the watch resumable, and the page reports it from the members' status.
+fn is_outage(failure: &Failure) -> bool {
+    matches!(failure.error.code(), None | Some(429 | 503))
 }
 
 #[cfg(test)]

@@ -28,7 +28,6 @@ mod watch;
 
 use store::Listed;
 pub(crate) use store::{Delta, Effect, Store, parse_revision};
-pub(crate) use watch::{RETRY_INITIAL, RETRY_MAX};
 use watch::{Watches, is_watched};
 
 /// Where nodes keep their heartbeats.

@@ -88,8 +88,8 @@ pub(crate) fn start(hub: Client, members: Registry, scope: &Scope) {
 async fn run(hub: Client, members: Registry, scope: Scope) {
     let (clock, inbox) = (hub.env().clock.clone(), Arc::new(Inbox::default()));
     let (started, waker) = (clock.now(), inbox.clone());
-    let decisions = Cache::start(&scope, Source::new(&hub, DECISIONS), move |_| waker.wake.notify_one());
-    let review = Cache::start(&scope, restore::source(&hub), |_| {});
+    let decisions = Source::new(&hub, DECISIONS).cache(&scope, move |_| waker.wake.notify_one());
+    let review = restore::source(&hub).cache(&scope, |_| {});
     let (highest_epoch, stored) = loop {
         match load(&hub).await {
             Ok(loaded) => break loaded,
@@ -141,7 +141,8 @@ impl Service {
         for cluster in clusters {
             let Some(member) = members.get(&cluster) else { continue };
             if self.watched.insert(member.cluster.metadata.uid.clone()) {
-                let rest = api_client(member.client.clone(), self.hub.env().clone());
+                let rest =
+                    api_client(member.client.clone(), self.hub.env().clone()).with_cluster(member.cluster.name());
                 let requests = collect(member.clone(), rest, self.members.hub_id().to_owned(), self.inbox.clone());
                 self.scope.spawn_until_cancelled("lease-requests", requests);
             }

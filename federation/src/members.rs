@@ -265,7 +265,7 @@ impl Registry {
     async fn follow(self, member: MemberCluster, link: Arc<Link>, recorded: Recorded) {
         let closing = link.close_on_drop();
         let observed = Mutex::new(report::Observed::default());
-        let rest = api_client(member.client.clone(), self.0.hub.env().clone());
+        let rest = api_client(member.client.clone(), self.0.hub.env().clone()).with_cluster(member.cluster.name());
         tokio::select! {
             () = member.left.cancelled() => {}
             () = Box::pin(probe::run(&self, &link, &observed, recorded)) => {}

@@ -84,11 +84,11 @@ pub fn run_agents(
             if is_connected {
                 env.clock.sleep(REVOCATION_REACH).await;
             } else {
-                watches::route_nodes(&client, publishers, &parts);
+                watches::route_nodes(&client, publishers, &env, &parts);
             }
             let pod_client = limited(&client, POD_REQUESTS_IN_FLIGHT, &env.clock);
             let fleet = Fleet {
-                objects: Objects::start(pod_client.clone(), &parts),
+                objects: Objects::start(pod_client.clone(), &env, &parts),
                 heartbeat_client: limited(&client, HEARTBEATS_IN_FLIGHT, &env.clock),
                 deliveries: Arc::default(),
                 turns: Arc::new(Semaphore::new(PODS_STARTING)),
@@ -103,7 +103,7 @@ pub fn run_agents(
             if is_connected {
                 fleet.deliveries.report(&fleet.env).await;
             } else {
-                watches::route_pods(client, routes).await;
+                watches::route_pods(client, routes, &fleet.env).await;
             }
             Err(AgentError::Part("the watch of pods has ended".to_owned()))
         };
@@ -171,7 +171,8 @@ impl Fleet {
                 let own = access::connect(&self.pod_client, name, (servers, roots), &self.env, scope).await?;
                 let own = keeping_retry_after(own);
                 self.deliveries.add_node(&own, &self.env, scope);
-                let (objects, node) = (Objects::start(own.clone(), scope), own_node::follow(name, &own, scope));
+                let objects = Objects::start(own.clone(), &self.env, scope);
+                let node = own_node::follow(name, &own, &self.env, scope);
                 objects.wait_for_services().await;
                 return Ok(Clients { heartbeats: own.clone(), pods: own, objects, node });
             }

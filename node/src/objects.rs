@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
+use kube::ResourceExt;
 use kube::api::{Api, PostParams};
-use kube::runtime::reflector::Store;
-use kube::runtime::{WatchStreamExt, reflector};
-use quorate_env::Scope;
+use quorate_env::{Env, Scope};
 use quorate_node_network::outage;
 use quorate_node_network::plain_service::PlainService;
+use quorate_reflector::{Cache, Watch};
 use tokio::sync::Notify;
 
 use self::copies::Copies;
@@ -53,7 +52,9 @@ fn may_exist(kind: &'static str, name: &str) -> Result<(), ObjectError> {
 #[derive(Clone)]
 pub struct Objects {
     client: kube::Client,
-    services: Store<PlainService>,
+    services: Cache<PlainService>,
+    /// Of the watch of Services.
+    scope: Scope,
     followed: Followed,
     /// From the previous agent, for use until the API has listed the Services.
     cached_services: Arc<[Arc<PlainService>]>,
@@ -68,21 +69,23 @@ impl std::fmt::Debug for Objects {
 }
 
 impl Objects {
-    pub fn start(client: kube::Client, scope: &Scope) -> Self {
-        let (services, writer) = reflector::store();
-        let stream = quorate_reflector::lean_watcher(Api::<PlainService>::all(client.clone()), outage::long_watch())
-            .backoff(outage::watch_backoff());
-        let reflect = reflector(writer, stream);
-        scope.spawn_lasting_until_cancelled("services", async move {
-            let mut reflect = std::pin::pin!(reflect);
-            while let Some(event) = reflect.next().await {
-                if let Err(error) = event {
-                    tracing::debug!(%error, "watch of services interrupted");
-                }
-            }
-        });
-        let followed = Followed::new(client.clone(), scope.child("followed"));
-        Self { client, services, followed, cached_services: Arc::default(), copies: None, accepts_stale: false }
+    pub fn start(client: kube::Client, env: &Env, scope: &Scope) -> Self {
+        let watch = outage::long_watch(Watch::new(Api::<PlainService>::all(client.clone()), env), env).lean();
+        let entry =
+            |service: PlainService| ((service.namespace().unwrap_or_default(), service.name_any()), Some(service));
+        let services = Cache::default();
+        scope.spawn_lasting_until_cancelled("services", services.clone().follow(watch.events(), entry, drop));
+
+        let followed = Followed::new(client.clone(), env.clone(), scope.child("followed"));
+        Self {
+            client,
+            services,
+            scope: scope.clone(),
+            followed,
+            cached_services: Arc::default(),
+            copies: None,
+            accepts_stale: false,
+        }
     }
 
     /// A handle that records the Secrets and ConfigMaps that it reads.
@@ -138,7 +141,7 @@ impl Objects {
 
     pub(crate) fn all_services(&self) -> Vec<Arc<PlainService>> {
         // A list has the API's own Service at least.
-        if self.services.is_empty() { self.cached_services.to_vec() } else { self.services.state() }
+        if self.services.is_empty() { self.cached_services.to_vec() } else { self.services.all() }
     }
 
     /// The services whose addresses a pod of `namespace` finds in its environment: by name, the API's own first.
@@ -155,9 +158,7 @@ impl Objects {
     }
 
     pub(crate) async fn wait_for_services(&self) {
-        if let Err(error) = self.services.wait_until_ready().await {
-            tracing::debug!(%error, "services are not watched any more");
-        }
+        self.scope.token().run_until_cancelled(self.services.synced()).await;
     }
 
     pub async fn token(&self, pod: &Pod, audience: Option<&str>, seconds: i64) -> Result<Token, ObjectError> {

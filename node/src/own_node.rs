@@ -5,29 +5,27 @@ use std::sync::Arc;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::Event;
-use quorate_env::Scope;
+use quorate_env::{Env, Scope};
 use quorate_node_network::outage;
+use quorate_reflector::{Event, Watch};
 use tokio::sync::watch;
 
 /// `None` while the Node is missing or not known.
 pub(crate) type OwnNode = watch::Receiver<Option<Arc<Node>>>;
 pub(crate) type Publisher = watch::Sender<Option<Arc<Node>>>;
 
-pub(crate) fn follow(name: &str, client: &kube::Client, scope: &Scope) -> OwnNode {
+pub(crate) fn follow(name: &str, client: &kube::Client, env: &Env, scope: &Scope) -> OwnNode {
     let (publisher, node) = watch::channel(None);
-    let only = outage::long_watch().fields(&format!("metadata.name={name}"));
-    let events =
-        quorate_reflector::lean_watcher(Api::<Node>::all(client.clone()), only).backoff(outage::watch_backoff());
+    let watch = outage::long_watch(Watch::new(Api::<Node>::all(client.clone()), env), env);
+    let events = watch.fields(&format!("metadata.name={name}")).lean().results();
     let name = name.to_owned();
     let publish = events.for_each(move |event| {
         match event {
             Ok(Event::Init) => drop(publisher.send_replace(None)),
             Ok(event) => publish(event, |named| (named == name).then_some(&publisher)),
             // The deletion of a Node revokes its agent's watches, perhaps before they have told of it.
-            Err(error) if outage::is_forbidden_watch(&error) => drop(publisher.send_replace(None)),
-            Err(error) => tracing::debug!(%error, "the watch of the Node object was interrupted"),
+            Err(failure) if failure.is_forbidden() => drop(publisher.send_replace(None)),
+            Err(_) => {}
         }
         std::future::ready(())
     });

@@ -29,6 +29,7 @@ mod request;
 pub(crate) mod tests;
 pub mod typed;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -68,6 +69,7 @@ pub struct Client {
     env: Env,
     pub(crate) timeout: Duration,
     page_size: usize,
+    pub(crate) cluster: Option<Arc<str>>,
 }
 
 impl std::fmt::Debug for Client {
@@ -78,7 +80,7 @@ impl std::fmt::Debug for Client {
 
 impl Client {
     pub fn new(kube: kube::Client, env: Env) -> Self {
-        Self { kube, env, timeout: TIMEOUT, page_size: PAGE_SIZE }
+        Self { kube, env, timeout: TIMEOUT, page_size: PAGE_SIZE, cluster: None }
     }
 
     /// Sets the deadline of requests that have none of their own.
@@ -89,6 +91,11 @@ impl Client {
     /// Sets the number of objects in one page of a list.
     pub fn with_page_size(self, page_size: usize) -> Self {
         Self { page_size, ..self }
+    }
+
+    /// Names the server's cluster in the log of a failing watch, for a process that talks to several.
+    pub fn with_cluster(self, name: &str) -> Self {
+        Self { cluster: Some(name.into()), ..self }
     }
 
     /// For a command, which has no retry loop of its own: repeats a request after a 429 for some seconds. That includes

@@ -1,11 +1,25 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::client::Body;
+use kube::{Api, ResourceExt};
+use quorate_env::Env;
+use serde_json::{Value, json};
 
 use super::*;
+
+fn config_maps(client: &kube::Client) -> Watch {
+    Watch::new(Api::<ConfigMap>::all(client.clone()), &Env::real())
+}
+
+fn describe(result: Result<Event<ConfigMap>, Failure>) -> String {
+    let named = result.and_then(|event| event.try_map(|object| Ok(object.name_any())));
+    named.map_or_else(|_| "error".to_owned(), |event| format!("{event:?}").replace('"', ""))
+}
 
 /// The first `count` items of a watcher whose server gives these answers in turn, and the queries that it sent.
 async fn observed(answers: Vec<(u16, String)>, count: usize) -> (Vec<String>, Vec<String>) {
@@ -19,9 +33,7 @@ async fn observed(answers: Vec<(u16, String)>, count: usize) -> (Vec<String>, Ve
         let response = http::Response::builder().status(code).body(Body::from(body.into_bytes())).unwrap();
         std::future::ready(Ok::<_, Infallible>(response))
     });
-    let events = watcher(Api::<ConfigMap>::all(kube::Client::new(server, "default")), Config::default());
-    let items = events.take(count).map(|item| item.map_or_else(|_| "error".to_owned(), |event| event.to_string()));
-    let items = items.collect().await;
+    let items = config_maps(&kube::Client::new(server, "default")).results().take(count).map(describe).collect().await;
     let queries = queries.lock().unwrap().clone();
     (items, queries)
 }
@@ -42,7 +54,7 @@ fn watch(events: &[(&str, Value)]) -> (u16, String) {
     (200, events.iter().map(|(kind, object)| json!({"type": kind, "object": object}).to_string() + "\n").collect())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pages_are_followed_and_a_watch_resumes_after_its_last_complete_event() {
     let (code, events) = watch(&[("ADDED", object("c", 4)), ("BOOKMARK", object("", 9))]);
     let answers = vec![
@@ -56,7 +68,7 @@ async fn pages_are_followed_and_a_watch_resumes_after_its_last_complete_event() 
     assert_eq!(queries, ["", "continue=more", "resourceVersion=3", "resourceVersion=9"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_gone_causes_a_new_list() {
     let status = |code: u16| json!({"kind": "Status", "status": "Failure", "code": code});
     let answers = vec![
@@ -71,7 +83,7 @@ async fn only_gone_causes_a_new_list() {
     assert_eq!(queries, ["", "resourceVersion=3", "resourceVersion=3", "", "resourceVersion=5"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_undecodable_object_is_skipped_and_its_deletion_delivered() {
     let answers = vec![
         list(json!({"resourceVersion": "3"}), json!([undecodable("a", 1), object("b", 2)])),
@@ -92,18 +104,21 @@ async fn a_list_and_a_watch_wait_for_the_retry_after_of_a_429() {
         (503, "9", ""),
         (503, "9", ""),
     ]);
-    assert_eq!(watcher(Api::<ConfigMap>::all(client.kube().clone()), Config::default()).take(8).count().await, 8);
+    assert_eq!(
+        config_maps(client.kube()).retry(Retry::every(Duration::ZERO)).results::<Value>().take(8).count().await,
+        8
+    );
     assert_eq!(seen().iter().map(|seen| seen.at.as_secs()).collect::<Vec<_>>(), [0, 7, 7, 12, 15, 15]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn progress_counts_an_event_once_the_next_is_asked_for() {
     let (_, listed) = list(json!({"resourceVersion": "3"}), json!([object("a", 1)]));
     let modified = format!("{{\"type\":\"MODIFIED\",\"object\":{}}}\n", object("a", 4));
     let watched = modified + &watch(&[("BOOKMARK", object("", 9)), ("DELETED", object("a", 10))]).1;
     let (client, _) = client::tests::served(&[(404, "", ""), (200, "", &listed), (200, "", &watched)]);
-    let (progress, api) = (Progress::default(), Api::<ConfigMap>::all(client.kube().clone()));
-    let events = progress.watcher(api, Config::default(), |json| serde_json::from_slice::<Value>(json));
+    let progress = Progress::default();
+    let events = config_maps(client.kube()).progress(&progress).results::<Value>();
     let reached: Vec<u64> = events.take(7).map(|_| progress.revision()).collect().await;
     assert_eq!(reached, [0, u64::MAX, u64::MAX, 0, 0, 3, 9]);
     assert_eq!(progress.revision(), u64::MAX, "a watch that has ended holds up nothing");
@@ -121,11 +136,55 @@ async fn a_silent_watch_is_given_up_after_five_minutes_unless_the_server_has_cal
         let server = tower::service_fn(move |_: http::Request<Body>| {
             std::future::ready(http::Response::builder().header(header, "true").body(answers.pop_front().unwrap()))
         });
-        let api = Api::<ConfigMap>::all(kube::Client::new(server, "default"));
+        let watch = config_maps(&kube::Client::new(server, "default")).timeout(Duration::from_secs(1800));
         let clock = quorate_env::Clock::real();
         let start = clock.now();
-        let events: Vec<_> = watcher(api, Config::default().timeout(1800)).take(3).collect().await;
-        assert_eq!(events[2].as_ref().unwrap().to_string(), "Apply(a)");
+        let events: Vec<_> = watch.results().map(describe).take(3).collect().await;
+        assert_eq!(events[2], "Apply(a)");
         assert_eq!((clock.now() - start).as_secs(), seconds);
     }
+}
+
+/// The seconds at which a watch with these delays sends its first requests.
+async fn request_times(retry: Retry, answers: &[(u16, &str, &str)]) -> Vec<u64> {
+    let (client, seen) = client::tests::served(answers);
+    let failures = config_maps(client.kube()).retry(retry).results::<Value>();
+    let count = answers.iter().filter(|(code, ..)| *code != 200).count();
+    failures.filter(|result| std::future::ready(result.is_err())).take(count).count().await;
+    seen().iter().map(|seen| seen.at.as_secs()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn delays_double_to_their_cap_and_start_over_after_a_list() {
+    let seconds = Duration::from_secs;
+    let retry = Retry { jitter: 0.0, ..Retry::between(seconds(1), seconds(4)) };
+    let (_, listed) = list(json!({"resourceVersion": "3"}), json!([]));
+    let failed = (503, "", "");
+    let answers = [failed, failed, failed, failed, (200, "", &listed), failed, failed, failed];
+
+    assert_eq!(request_times(retry, &answers).await, [0, 1, 3, 7, 11, 11, 12, 14]);
+    assert_eq!(request_times(Retry { list_max: seconds(1), ..retry }, &answers).await, [0, 1, 2, 3, 4, 4, 5, 7]);
+    assert_eq!(request_times(Retry { refused: Some(seconds(10)), ..retry }, &[(404, "", ""), failed]).await, [0, 10]);
+}
+
+#[tokio::test]
+async fn a_cache_takes_a_list_only_when_it_is_complete_and_keeps_its_index() {
+    let cache = Cache::<&str>::indexed(|key, group| (key.0.clone(), (*group).to_owned()));
+    let follow = |events: Vec<Event<(&'static str, &'static str)>>| {
+        let entry = |(name, group): (&str, _)| ((String::new(), name.to_owned()), Some(group));
+        cache.clone().follow(futures::stream::iter(events).boxed(), entry, drop)
+    };
+    let groups = || cache.groups().iter().map(|key| format!("{}{}", key.1, cache.group(key).len())).collect::<Vec<_>>();
+
+    follow(vec![Event::Init, Event::InitApply(("a", "x"))]).await;
+    assert!(cache.snapshot().is_none() && cache.is_empty());
+
+    let failed_list = [Event::Init, Event::InitApply(("gone", "z"))];
+    let list = [Event::Init, Event::InitApply(("a", "x")), Event::InitApply(("b", "x")), Event::InitDone];
+    follow([&failed_list[..], &list, &failed_list].concat()).await;
+    assert_eq!(groups(), ["x2"]);
+
+    follow(vec![Event::Apply(("a", "y")), Event::Delete(("b", "x"))]).await;
+    assert_eq!(groups(), ["y1"]);
+    assert_eq!(cache.within(""), Some(vec![Arc::new("y")]));
 }

@@ -80,7 +80,7 @@ pub(crate) async fn run(client: Client, link: Link, schedulers: Vec<String>, sco
             () = wake.notified() => {}
             () = client.env().clock.sleep(RETRY), if !is_settled => {}
         }
-        let Some(all) = pools.all() else { continue };
+        let Some(all) = pools.snapshot() else { continue };
         if all.is_empty() {
             (controller, is_settled) = (None, true);
             link.admit(Admission::default());
@@ -159,7 +159,7 @@ impl Controller {
             }
         }
         let (groups, budgets) =
-            (&self.groups(spec, &pods, now)?, &self.budgets.all()?.into_values().collect::<Vec<_>>());
+            (&self.groups(spec, &pods, now)?, &self.budgets.snapshot()?.into_values().collect::<Vec<_>>());
         let (client, schedulers, pool, evicted) = (&self.client, &self.schedulers, &pool.key.1, Vec::new());
         let (plan, is_due) =
             Round { client, link, schedulers, pool, spec, pods: &pods, groups, budgets, memory, now, evicted }

@@ -65,7 +65,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                 () = scope.cancelled() => return,
                 () = wake.notified() => {}
             }
-            let Some(installed) = definitions.all() else { continue };
+            let Some(installed) = definitions.snapshot() else { continue };
             for resource in [POOLS, RESERVATIONS, POLICIES] {
                 let (plural, link) = (&*resource.plural, config.link.clone());
                 if !installed.contains_key(&(String::new(), format!("{plural}.{}", resource.group()))) {

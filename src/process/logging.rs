@@ -14,11 +14,10 @@ use crate::flags::commands::LogFormat;
 pub(crate) type LevelHandle = reload::Handle<EnvFilter, Registry>;
 
 /// Libraries that tell at `info` what only their authors need; a filter that names them wins.
-const QUIET: [(&str, &str); 5] = [
+const QUIET: [(&str, &str); 4] = [
     ("openraft", "error"),
     // Calls an error whatever still comes while a store stops.
     ("openraft::raft::raft_inner", "off"),
-    ("kube_runtime", "error"),
     // Calls every failed request an error, whatever its caller makes of it.
     ("kube_client::client::builder", "off"),
     // Each handshake that is repeated or expires, without naming the peer.

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
-use kube::runtime::watcher::{self, Event};
 use prometheus::{IntGaugeVec, Opts, Registry};
-use quorate_env::{Backoff, Env, Scope};
+use quorate_env::{Env, Scope};
 use quorate_federation::cluster::GROUP;
+use quorate_reflector::{Event, Retry, Watch};
 
 const VERSION: &str = "v1alpha1";
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY: Retry = Retry::between(Duration::from_millis(200), Duration::from_secs(30));
 
 /// By the object's `NAMESPACE/NAME` or `NAME`, whether each of its conditions is true.
 type Conditions = BTreeMap<String, BTreeMap<String, bool>>;
@@ -42,24 +41,11 @@ impl HubMetrics {
         for (kind, gauges) in kinds {
             let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, VERSION, kind));
             let api = Api::<DynamicObject>::all_with(client.clone(), &resource);
-            let mut events = watcher::watcher(api, watcher::Config::default()).boxed();
-            let (clock, mut backoff) = (env.clock.clone(), Backoff::new(RETRY_FIRST, RETRY_MAX, env.random.clone()));
+            let mut events = Watch::new(api, env).retry(RETRY).optional().events();
             let mut series = Series { gauges: gauges.clone(), shown: Conditions::new(), listed: Conditions::new() };
             scope.spawn_lasting_until_cancelled(&format!("metrics-{}", resource.plural), async move {
                 while let Some(event) = events.next().await {
-                    match event {
-                        Ok(event) => {
-                            // Each attempt begins with `Init`, also one that fails.
-                            if !matches!(event, Event::Init) {
-                                backoff.reset();
-                            }
-                            series.note(event);
-                        }
-                        Err(error) => {
-                            tracing::debug!(%error, kind, "the watch for metrics is interrupted");
-                            clock.sleep(backoff.next_delay()).await;
-                        }
-                    }
+                    series.note(event);
                 }
             });
         }

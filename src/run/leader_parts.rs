@@ -92,6 +92,8 @@ pub(crate) fn start(
     hub: Option<HubRoutes>,
     volume_backups: Option<VolumeBackups>,
 ) -> anyhow::Result<LeaderParts> {
+    metrics.register(Box::new(quorate_reflector::failure_counter()))?;
+
     let env = server.env();
     let with = |part| !is_without(&flags.without, part);
     let parts = Parts {

@@ -291,6 +291,7 @@ pub(crate) fn start(
     scope: &Scope,
 ) -> impl Future<Output = anyhow::Error> + use<> {
     crate::process::stderr::register_metrics(&config.server.metrics);
+    let _registered_already = config.server.metrics.register(Box::new(quorate_reflector::failure_counter()));
     let client = match ClientMetrics::register(&config.server.metrics, env.clock.clone()) {
         Ok(metrics) => metrics.around("kubelet", client),
         Err(error) => {

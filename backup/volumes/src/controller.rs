@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Api;
-use parking_lot::Mutex;
-use quorate_reflector::client::{Client, Error, Request, text};
-use quorate_reflector::{Config, Event};
+use quorate_reflector::client::{Client, Error, Request};
+use quorate_reflector::{Cache, Retry, Watch, key};
 use quorate_restic::protocol::{BEGIN, FINISH, GROUP, LOCATE, PROXY, RESOURCE};
 use quorate_restic::record::{CONDITION, Condition, DUE, INTERVAL, Record};
 use serde_json::{Value, json};
@@ -27,7 +25,7 @@ use crate::{inventory, maintenance, schedule};
 const TICK: Duration = Duration::from_secs(2);
 /// Between two passes at least.
 const PAUSE: Duration = Duration::from_millis(250);
-const WATCH_RETRY: Duration = Duration::from_secs(1);
+const WATCH_RETRY: Retry = Retry::every(Duration::from_secs(1));
 /// The role and the Nodes are not watched, so they are written again after this.
 const RESYNC: Duration = Duration::from_secs(30);
 const MAX_DUE_PER_NODE: usize = 32;
@@ -41,17 +39,21 @@ pub fn run(leader: Leader, routes: &Routes) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let controller = Controller {
             leader: &leader,
-            volumes: Mutex::default(),
-            claims: Mutex::default(),
-            intervals: Mutex::default(),
+            volumes: Cache::default(),
+            claims: Cache::default(),
+            intervals: Cache::default(),
             changed: Notify::new(),
         };
         let api = &leader.api;
         let interval = |class: &Value| annotation(class, INTERVAL).map(str::to_owned);
 
         let tasks = [
-            controller.follow(watch::<PersistentVolume>(api), &controller.volumes, Volume::read).boxed(),
-            controller.follow(watch::<PersistentVolumeClaim>(api), &controller.claims, Claim::read).boxed(),
+            controller
+                .follow(watch::<PersistentVolume>(api), &controller.volumes, |object| Some(Volume::read(object)))
+                .boxed(),
+            controller
+                .follow(watch::<PersistentVolumeClaim>(api), &controller.claims, |object| Some(Claim::read(object)))
+                .boxed(),
             controller.follow(watch::<StorageClass>(api), &controller.intervals, interval).boxed(),
             controller.run().boxed(),
             inventory::follow_catalogs(&leader).boxed(),
@@ -62,21 +64,15 @@ pub fn run(leader: Leader, routes: &Routes) -> BoxFuture<'static, ()> {
     })
 }
 
-type Events = BoxStream<'static, Result<Event<Value>, quorate_reflector::Error>>;
-/// By namespace and name. None until the first list is complete.
-type Cache<T> = Mutex<Option<BTreeMap<(String, String), T>>>;
-
-fn watch<K: kube::Resource<DynamicType = ()>>(api: &Client) -> Events {
-    quorate_reflector::watcher_with(Api::<K>::all(api.kube().clone()), Config::default(), |json| {
-        serde_json::from_slice(json)
-    })
+fn watch<K: kube::Resource<DynamicType = ()>>(api: &Client) -> Watch {
+    Watch::new(Api::<K>::all(api.kube().clone()), api.env()).retry(WATCH_RETRY)
 }
 
 struct Controller<'a> {
     leader: &'a Leader,
     volumes: Cache<Volume>,
     claims: Cache<Claim>,
-    intervals: Cache<Option<String>>,
+    intervals: Cache<String>,
     changed: Notify,
 }
 
@@ -88,28 +84,9 @@ struct Subject {
 }
 
 impl Controller<'_> {
-    async fn follow<T>(&self, mut events: Events, cache: &Cache<T>, read: fn(&Value) -> T) {
-        let key = |object: &Value| {
-            (text(object, "/metadata/namespace").to_owned(), text(object, "/metadata/name").to_owned())
-        };
-        let mut listed = BTreeMap::new();
-
-        while let Some(event) = events.next().await {
-            match event {
-                Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(object)) => drop(listed.insert(key(&object), read(&object))),
-                Ok(Event::InitDone) => *cache.lock() = Some(std::mem::take(&mut listed)),
-                Ok(Event::Apply(object)) => {
-                    drop(cache.lock().get_or_insert_default().insert(key(&object), read(&object)));
-                }
-                Ok(Event::Delete(object)) => drop(cache.lock().get_or_insert_default().remove(&key(&object))),
-                Err(error) => {
-                    tracing::debug!(%error, "a watch for volume backups was interrupted");
-                    self.leader.api.env().clock.sleep(WATCH_RETRY).await;
-                }
-            }
-            self.changed.notify_one();
-        }
+    async fn follow<T>(&self, watch: Watch, cache: &Cache<T>, read: fn(&Value) -> Option<T>) {
+        let entry = |object| (key(&object), read(&object));
+        cache.clone().follow(watch.events(), entry, |_| self.changed.notify_one()).await;
     }
 
     async fn run(&self) {
@@ -147,15 +124,16 @@ impl Controller<'_> {
 
     /// Requested backups come first, then the volumes whose last attempt is oldest.
     fn subjects(&self) -> Option<Vec<Subject>> {
-        let volumes = self.volumes.lock();
-        let claims = self.claims.lock();
-        let intervals = self.intervals.lock();
+        let volumes = self.volumes.snapshot();
+        let claims = self.claims.snapshot();
+        let intervals = self.intervals.snapshot();
 
         let mut subjects = Vec::new();
-        for volume in volumes.as_ref()?.values() {
+        for volume in volumes.as_ref()?.values().map(Arc::as_ref) {
             let claim = claims.as_ref()?.get(&(volume.claim_namespace.clone(), volume.claim_name.clone()));
-            let claim = claim.filter(|claim| claim.uid == volume.claim_uid);
-            let interval = intervals.as_ref()?.get(&(String::new(), volume.class.clone())).and_then(Option::as_deref);
+            let claim = claim.map(Arc::as_ref).filter(|claim| claim.uid == volume.claim_uid);
+            let interval =
+                intervals.as_ref()?.get(&(String::new(), volume.class.clone())).map(|interval| interval.as_str());
             let policy = Policy::of(volume, claim, interval);
 
             let has_traces = volume.record != Record::default() || claim.is_some_and(|claim| claim.condition.is_some());

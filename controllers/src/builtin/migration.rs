@@ -5,20 +5,19 @@
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
-use futures::{StreamExt, pin_mut};
 use http::Method;
 use jiff::Timestamp;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, PartialObjectMeta};
-use kube::runtime::watcher;
 use quorate_api::condition;
 use quorate_env::{Backoff, Env, Scope};
+use quorate_reflector::{Event, Watch};
 use serde_json::{Value, json};
 
 use super::seconds;
 use crate::discovery::discover;
 use crate::executor::object_path;
-use crate::informer::{RETRY_INITIAL, RETRY_MAX};
 use crate::kind::ResourceType;
 use crate::plan::Target;
 use crate::settings::Settings;
@@ -30,6 +29,8 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 const PAGE: u32 = 32;
 /// A resource may be applied together with its migration.
 const AWAIT_RESOURCE: Duration = Duration::from_secs(60);
+const RETRY_INITIAL: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum Stop {
@@ -58,22 +59,14 @@ pub(crate) fn start(settings: &Settings, env: &Env, scope: &Scope) {
     let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(settings.client.clone(), &kind);
     scope.spawn_lasting_until_cancelled("migrations", async move {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, migrator.env.random.clone());
-        let events = quorate_reflector::watcher(api, watcher::Config::default());
-        pin_mut!(events);
+        let mut events = Watch::new(api, &migrator.env).optional().events::<PartialObjectMeta<DynamicObject>>();
         while let Some(event) = events.next().await {
-            match event {
-                Ok(watcher::Event::InitDone | watcher::Event::Apply(_)) => {
-                    while let Err(error) = migrator.run_all().await {
-                        tracing::warn!(%error, "a storage version migration is tried again");
-                        migrator.env.clock.sleep(backoff.next_delay()).await;
-                    }
-                    backoff.reset();
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::debug!(%error, "watch of migrations interrupted");
+            if matches!(event, Event::InitDone | Event::Apply(_)) {
+                while let Err(error) = migrator.run_all().await {
+                    tracing::warn!(%error, "a storage version migration is tried again");
                     migrator.env.clock.sleep(backoff.next_delay()).await;
                 }
+                backoff.reset();
             }
         }
     });

@@ -4,8 +4,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use kube::runtime::watcher::Event;
 use quorate_api::name::ObjectKey;
+use quorate_reflector::Event;
 use tokio::sync::watch;
 
 use super::Write;

@@ -1,4 +1,4 @@
-use kube::runtime::watcher::Event;
+use quorate_reflector::Event;
 use serde_json::{Value, from_value, json};
 
 use super::*;

@@ -1,22 +1,18 @@
 //! The watch of one kind.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt;
 use kube::api::Api;
-use kube::runtime::watcher::{Config, Event};
 use quorate_api::name::ObjectKey;
-use quorate_env::{Backoff, Env, Scope};
-use quorate_reflector::Progress;
+use quorate_env::{Env, Scope};
+use quorate_reflector::{Event, Progress, Watch};
 use tokio::sync::RwLock;
 
 use super::{Cached, Change, Delta, Listed, Listener, Store, watched_namespace};
 use crate::kind::Kind;
 use crate::objects::{ConfigMap, Secret, TokenSecret};
 
-pub(crate) const RETRY_INITIAL: Duration = Duration::from_millis(100);
-pub(crate) const RETRY_MAX: Duration = Duration::from_secs(5);
 const BY_NAME: &str = "metadata.name";
 const BY_TYPE: &str = "type";
 
@@ -57,38 +53,26 @@ impl Watches {
         Self { progress: Progress::default(), listener: Arc::default(), env: env.clone(), scope: scope.clone() }
     }
 
-    /// Starts the task that applies each event to `store` and then notifies the listener. It backs off after errors.
+    /// Starts the task that applies each event to `store` and then notifies the listener.
     pub(super) fn follow<K: Cached>(&self, api: Api<K>, store: &Arc<Store<K>>, wrap: fn(Delta<K>) -> Change) {
         let store = Arc::clone(store);
         let fields = selector(K::KIND).map(|(field, value)| format!("{field}={value}"));
-        let config = Config { field_selector: fields, ..Config::default() };
-        let mut events = self.progress.watcher(api, config, |json| serde_json::from_slice::<K>(json));
-        let (env, listener, plural) = (self.env.clone(), Arc::clone(&self.listener), K::KIND.resource().plural);
-        self.scope.spawn_lasting_until_cancelled(&format!("watch-{plural}"), async move {
-            let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
-            let mut listed = Listed::default();
-            while let Some(event) = events.next().await {
-                match event {
-                    Ok(mut event) => {
-                        // `Init` precedes every attempt to list, also one that fails.
-                        if !matches!(event, Event::Init) {
-                            backoff.reset();
-                        }
-                        // kube-apiserver sends them although the watch asks it not to.
-                        if let Event::InitApply(object) | Event::Apply(object) = &mut event {
-                            object.meta_mut().managed_fields = None;
-                        }
+        let watch = Watch::new(api, &self.env).fields(&fields.unwrap_or_default()).lean().progress(&self.progress);
+        let mut events = watch.events::<K>();
+        let listener = Arc::clone(&self.listener);
 
-                        let listener = listener.read().await;
-                        for delta in store.absorb(event, &mut listed) {
-                            if let Some(listener) = listener.as_ref() {
-                                listener(&wrap(delta));
-                            }
-                        }
-                    }
-                    Err(error) => {
-                        tracing::debug!(%error, resource = %plural, "watch interrupted");
-                        env.clock.sleep(backoff.next_delay()).await;
+        self.scope.spawn_lasting_until_cancelled(&format!("watch-{}", K::KIND.resource().plural), async move {
+            let mut listed = Listed::default();
+            while let Some(mut event) = events.next().await {
+                // kube-apiserver sends them although the watch asks it not to.
+                if let Event::InitApply(object) | Event::Apply(object) = &mut event {
+                    object.meta_mut().managed_fields = None;
+                }
+
+                let listener = listener.read().await;
+                for delta in store.absorb(event, &mut listed) {
+                    if let Some(listener) = listener.as_ref() {
+                        listener(&wrap(delta));
                     }
                 }
             }

@@ -40,8 +40,8 @@ async fn a_deposed_leader_renews_no_lease() {
     });
     let mut service = Service {
         members: mock::members(&hub, &scope).await,
-        decisions: Cache::start(&scope, Source::new(&hub, DECISIONS), |_| {}),
-        review: Cache::start(&scope, restore::source(&hub), |_| {}),
+        decisions: Source::new(&hub, DECISIONS).cache(&scope, |_| {}),
+        review: restore::source(&hub).cache(&scope, |_| {}),
         last_holders: BTreeMap::new(),
         started: hub.env().clock.now(),
         hub,

@@ -230,11 +230,11 @@ impl Planner {
         let marker = Arc::clone(&hub);
         let changed = move |_: Option<&_>| marker.mark(|dirty| dirty.definitions = true);
         let watches = Watches {
-            definitions: Cache::start(scope, Source::new(rest, DEFINITIONS), changed),
+            definitions: Source::new(rest, DEFINITIONS).cache(scope, changed),
             webhook_configurations: webhooks::watch(&hub, scope),
-            confirmations: Cache::start(scope, restore::source(rest), |_| {}),
-            anchors: Cache::start(scope, restore::anchor_source(rest), |_| {}),
-            decisions: (!undecodable.is_empty()).then(|| Cache::start(scope, Source::new(rest, DECISIONS), |_| {})),
+            confirmations: restore::source(rest).cache(scope, |_| {}),
+            anchors: restore::anchor_source(rest).cache(scope, |_| {}),
+            decisions: (!undecodable.is_empty()).then(|| Source::new(rest, DECISIONS).cache(scope, |_| {})),
         };
         let inputs = Inputs {
             members: members.clone(),

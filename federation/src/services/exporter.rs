@@ -111,7 +111,10 @@ fn settings(cluster: &Cluster) -> Settings {
 
 /// Runs the tasks of one member while this hub owns its services.
 async fn serve(member: MemberCluster, registry: Registry, hub: Client, shared: Shared, parent: Scope) {
-    let (name, rest) = (member.cluster.name(), api_client(member.client.clone(), hub.env().clone()));
+    let (name, rest) = (
+        member.cluster.name(),
+        api_client(member.client.clone(), hub.env().clone()).with_cluster(member.cluster.name()),
+    );
     definitions::install(&rest, definitions::MEMBER).await;
     let mut ownership = Ownership::new(rest.clone(), registry.hub_id());
     loop {

@@ -1,15 +1,14 @@
 //! Watched objects, indexed by the service that they belong to.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
 use quorate_env::Scope;
 use serde_json::Value;
 
 use super::worker::Queue;
 use super::{SERVICE_LABEL, SLICE_SERVICE_LABEL, label, name};
-use crate::watcher::{self, Event, Key, Source};
+use crate::watcher::{self, Cache, Event, Key, Source};
 
 /// How the objects of a watch relate to services.
 #[derive(Clone, Copy, Debug)]
@@ -22,84 +21,96 @@ pub(super) enum Index {
     All(fn(&Value) -> Value),
 }
 
-#[derive(Clone, Debug)]
-pub(super) struct Mirror(Arc<Mutex<Content>>);
+impl Index {
+    fn service(self) -> fn(&Key, &Value) -> Key {
+        match self {
+            Self::Name | Self::All(_) => |key, _| key.clone(),
+            Self::Service => |key, object| {
+                let service = label(object, SERVICE_LABEL).or_else(|| label(object, SLICE_SERVICE_LABEL));
+                (key.0.clone(), service.unwrap_or_else(|| name(object)).to_owned())
+            },
+        }
+    }
 
-#[derive(Debug, Default)]
-struct Content {
-    synced: bool,
-    not_served: bool,
-    by_service: BTreeMap<Key, BTreeMap<String, Arc<Value>>>,
-    service_of: BTreeMap<Key, Key>,
+    fn keep(self, object: Value) -> Arc<Value> {
+        match self {
+            Self::Name | Self::Service => watcher::trim(object),
+            Self::All(project) => Arc::new(project(&object)),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Mirror {
+    cache: Cache,
+    index: Index,
+    not_served: Arc<AtomicBool>,
 }
 
 impl Mirror {
     /// Watches until `scope` is cancelled, and queues the services whose objects change.
     pub(super) fn start(scope: &Scope, source: Source, index: Index, queue: &Arc<Queue>) -> Self {
-        let mirror = Self(Arc::default());
-        let (content, queue) = (Arc::clone(&mirror.0), Arc::clone(queue));
+        let mirror = Self { cache: Cache::indexed(index.service()), index, not_served: Arc::default() };
+        let (filled, queue) = (mirror.clone(), Arc::clone(queue));
         scope.spawn_until_cancelled(&format!("watch {}", source.resource.plural), async move {
-            watcher::run(&source, &mut move |event| content.lock().update(event, index, &queue)).await;
+            watcher::run(&source, &mut move |event| filled.update(event, &queue)).await;
         });
         mirror
     }
 
     pub(super) fn is_synced(&self) -> bool {
-        self.0.lock().synced
+        self.cache.is_synced()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.lock().by_service.is_empty()
+        self.cache.is_empty()
     }
 
     /// Whether the server has answered, since the last call, that it does not serve the kind.
     pub(super) fn take_not_served(&self) -> bool {
-        std::mem::take(&mut self.0.lock().not_served)
+        self.not_served.swap(false, Ordering::AcqRel)
     }
 
     pub(super) fn keys(&self) -> Vec<Key> {
-        self.0.lock().by_service.keys().cloned().collect()
+        self.cache.groups()
     }
 
     /// The objects that belong to a service.
     pub(super) fn of(&self, service: &Key) -> Vec<Arc<Value>> {
-        self.0.lock().by_service.get(service).into_iter().flat_map(BTreeMap::values).cloned().collect()
+        self.cache.group(service)
     }
 
+    /// The object that has the name of the service, and belongs to it.
     pub(super) fn get(&self, key: &Key) -> Option<Arc<Value>> {
-        self.0.lock().by_service.get(key)?.get(&key.1).cloned()
+        self.cache.get(&key.0, &key.1).filter(|object| self.index.service()(key, object) == *key)
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Value>> {
-        self.0.lock().by_service.values().flat_map(BTreeMap::values).cloned().collect()
+        self.cache.all()
     }
-}
 
-impl Content {
-    fn update(&mut self, event: Event, index: Index, queue: &Queue) {
-        let changed: Vec<Key> = match event {
+    fn update(&self, event: Event, queue: &Queue) {
+        let changed = match event {
             Event::Failed(error) => {
                 if error.is_not_found() {
-                    self.not_served = true;
+                    self.not_served.store(true, Ordering::Release);
                     queue.push_all();
                 }
                 return;
             }
             Event::Listed(objects) => {
-                let before = std::mem::replace(self, Self { synced: true, ..Self::default() });
-                for object in objects {
-                    self.put(object, index);
-                }
+                let before = self.keys();
+                let objects = objects.into_iter().map(|object| (watcher::key(&object), self.index.keep(object)));
+                self.not_served.store(false, Ordering::Release);
+                self.cache.replace(objects.collect());
                 queue.push_all();
-                before.by_service.into_keys().collect()
+                before
             }
-            Event::Changed(object) => self.put(object, index),
-            Event::Deleted(object) => {
-                self.remove(&watcher::key(&object)).map(|(service, _)| service).into_iter().collect()
-            }
+            Event::Changed(object) => self.set(&watcher::key(&object), Some(self.index.keep(object))),
+            Event::Deleted(object) => self.set(&watcher::key(&object), None),
         };
         for service in changed {
-            match index {
+            match self.index {
                 Index::All(_) => queue.push_all(),
                 Index::Name | Index::Service => queue.push(&service),
             }
@@ -107,33 +118,12 @@ impl Content {
     }
 
     /// Returns the services whose objects have changed.
-    fn put(&mut self, object: Value, index: Index) -> Vec<Key> {
-        let key = watcher::key(&object);
-        let (service, object) = match index {
-            Index::Name => (key.clone(), watcher::trim(object)),
-            Index::Service => {
-                let service = label(&object, SERVICE_LABEL).or_else(|| label(&object, SLICE_SERVICE_LABEL));
-                ((key.0.clone(), service.unwrap_or_else(|| name(&object)).to_owned()), watcher::trim(object))
-            }
-            Index::All(project) => (key.clone(), Arc::new(project(&object))),
-        };
-        let before = self.remove(&key);
-        self.by_service.entry(service.clone()).or_default().insert(key.1.clone(), Arc::clone(&object));
-        self.service_of.insert(key, service.clone());
-        match before {
-            Some((_, old)) if old == object => Vec::new(),
-            Some((old_service, _)) => vec![old_service, service],
-            None => vec![service],
+    fn set(&self, key: &Key, new: Option<Arc<Value>>) -> Vec<Key> {
+        let old = self.cache.set(key.clone(), new.clone());
+        if old == new {
+            return Vec::new();
         }
-    }
 
-    fn remove(&mut self, key: &Key) -> Option<(Key, Arc<Value>)> {
-        let service = self.service_of.remove(key)?;
-        let objects = self.by_service.get_mut(&service)?;
-        let object = objects.remove(&key.1)?;
-        if objects.is_empty() {
-            self.by_service.remove(&service);
-        }
-        Some((service, object))
+        old.iter().chain(&new).map(|object| self.index.service()(key, object)).collect()
     }
 }

@@ -81,7 +81,7 @@ async fn a_page_waits_for_its_permit_without_timing_out() {
     let release = async {
         clock.sleep(WATCH_TIMEOUT).await;
         pace.add_permits(1);
-        clock.sleep(RETRY_MAX).await;
+        clock.sleep(RETRY.max).await;
         assert_eq!(pace.available_permits(), 1);
     };
     tokio::select! {
@@ -101,8 +101,8 @@ async fn a_cache_holds_the_selected_objects_and_is_not_synced_while_it_is_refuse
         }
         _ => (403, json!({"message": "no"})),
     });
-    let selected = Cache::start(&scope, Source::new(&rest, PODS).namespace("shop").labels("a"), |_| {});
-    let refused = Cache::start(&scope, Source::new(&rest, PODS), |_| {});
+    let selected = Source::new(&rest, PODS).namespace("shop").labels("a").cache(&scope, |_| {});
+    let refused = Source::new(&rest, PODS).cache(&scope, |_| {});
 
     let clock = &rest.env().clock;
     clock.timeout(Duration::from_secs(1), selected.synced()).await.unwrap();

@@ -56,9 +56,9 @@ pub(super) async fn start(
     fencing::advertise(&mut config, &env).await;
     let config = Arc::new(config);
     let events = Recorder::start(&config.name, client.clone(), &env, &scopes.node);
-    let mut objects = Objects::start(client.clone(), &scopes.node);
+    let mut objects = Objects::start(client.clone(), &env, &scopes.node);
     let (resources, node) = measure(&config).await?;
-    let own_node = crate::own_node::follow(&config.name, &client, &scopes.node);
+    let own_node = crate::own_node::follow(&config.name, &client, &env, &scopes.node);
     let persistent = Persistent::start(&config, &objects, own_node.clone(), &events, &env, &scopes.node).await;
     crate::volume_backup::start(&persistent, &own_node, &client, &env, &scopes.node);
     let (csi, devices) = (persistent.drivers(), restore_devices(&config, &client, &events, &env).await);

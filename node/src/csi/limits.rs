@@ -7,10 +7,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kube::api::{Api, ApiResource, DynamicObject};
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{Config, Event};
 use quorate_env::Scope;
 use quorate_node_network::outage;
+use quorate_reflector::{Event, Watch};
 use serde_json::Value;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -29,12 +28,11 @@ impl Drivers {
             self.clock.sleep(RETRY).await;
         }
         let api: Api<DynamicObject> = Api::all_with(self.api.kube().clone(), &ApiResource::erase::<CSIDriver>(&()));
-        let events = quorate_reflector::watcher(api, Config::default()).backoff(outage::watch_backoff());
-        let mut events = std::pin::pin!(events);
+        let mut events = Watch::new(api, self.api.env()).retry(outage::WATCH_RETRY).events::<DynamicObject>();
         let mut tasks: BTreeMap<String, (Duration, DropGuard)> = BTreeMap::new();
         while let Some(event) = events.next().await {
             match event {
-                Ok(Event::Apply(object) | Event::InitApply(object)) => {
+                Event::Apply(object) | Event::InitApply(object) => {
                     let (name, period) =
                         (object.metadata.name.unwrap_or_default(), update_period(&object.data["spec"]));
                     let running = tasks.remove(&name).filter(|(known, _)| Some(*known) == period);
@@ -42,10 +40,9 @@ impl Drivers {
                         running.or_else(|| period.map(|period| (period, self.start_updates(&name, period, scope))));
                     tasks.extend(task.map(|task| (name, task)));
                 }
-                Ok(Event::Delete(object)) => drop(tasks.remove(&object.metadata.name.unwrap_or_default())),
-                Ok(Event::Init) => tasks.clear(),
-                Ok(Event::InitDone) => {}
-                Err(error) => tracing::debug!(%error, "the watch of CSIDriver objects was interrupted"),
+                Event::Delete(object) => drop(tasks.remove(&object.metadata.name.unwrap_or_default())),
+                Event::Init => tasks.clear(),
+                Event::InitDone => {}
             }
         }
     }

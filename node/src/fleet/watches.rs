@@ -9,12 +9,11 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::Api;
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::Event;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
 use quorate_node_network::network::member_feed::{self, Frames};
-use quorate_node_network::outage::{long_watch, watch_backoff};
+use quorate_node_network::outage::long_watch;
+use quorate_reflector::{Event, Watch};
 use tokio::sync::{Notify, mpsc};
 
 use crate::own_node::{self, Publisher};
@@ -24,15 +23,13 @@ const COUNT_PERIOD: Duration = Duration::from_millis(10);
 
 pub(super) type Route = mpsc::Sender<Box<Event<Pod>>>;
 
-pub(super) fn route_nodes(client: &kube::Client, nodes: BTreeMap<String, Publisher>, scope: &Scope) {
-    let events =
-        quorate_reflector::lean_watcher(Api::<Node>::all(client.clone()), long_watch()).backoff(watch_backoff());
+pub(super) fn route_nodes(client: &kube::Client, nodes: BTreeMap<String, Publisher>, env: &Env, scope: &Scope) {
+    let events = long_watch(Watch::new(Api::<Node>::all(client.clone()), env), env).lean().events();
     let route = events.for_each(move |event| {
         match event {
             // A Node that is deleted meanwhile is missing from the list.
-            Ok(Event::Init) => nodes.values().for_each(|node| drop(node.send_replace(None))),
-            Ok(event) => own_node::publish(event, |name| nodes.get(name)),
-            Err(error) => tracing::debug!(%error, "watch of nodes interrupted"),
+            Event::Init => nodes.values().for_each(|node| drop(node.send_replace(None))),
+            event => own_node::publish(event, |name| nodes.get(name)),
         }
         std::future::ready(())
     });
@@ -40,18 +37,10 @@ pub(super) fn route_nodes(client: &kube::Client, nodes: BTreeMap<String, Publish
 }
 
 /// Gives each node the events of its own pods, and all of them the beginning and end of each list.
-pub(super) async fn route_pods(client: kube::Client, routes: BTreeMap<String, Route>) {
-    let bound = long_watch().fields("spec.nodeName!=");
-    let mut events =
-        std::pin::pin!(quorate_reflector::lean_watcher(Api::<Pod>::all(client), bound).backoff(watch_backoff()));
-    while let Some(event) = events.next().await {
-        let mut event = match event {
-            Ok(event) => Box::new(event),
-            Err(error) => {
-                tracing::debug!(%error, "watch of pods interrupted");
-                continue;
-            }
-        };
+pub(super) async fn route_pods(client: kube::Client, routes: BTreeMap<String, Route>, env: &Env) {
+    let watch = long_watch(Watch::new(Api::<Pod>::all(client), env), env).fields("spec.nodeName!=").lean();
+    let mut events = watch.events::<Pod>().map(Box::new);
+    while let Some(mut event) = events.next().await {
         let node = match &mut *event {
             Event::Apply(pod) | Event::InitApply(pod) | Event::Delete(pod) => {
                 pod.metadata.managed_fields = None;
@@ -112,8 +101,8 @@ impl Deliveries {
             }
             tracing::warn!("the API server has no feed for nodes, so this simulated node watches no endpoints");
         });
-        let policies = quorate_reflector::lean_watcher(Api::<NetworkPolicy>::all(client.clone()), long_watch());
-        let policies = policies.backoff(watch_backoff()).for_each(|_| std::future::ready(()));
+        let policies = long_watch(Watch::new(Api::<NetworkPolicy>::all(client.clone()), env), env).lean();
+        let policies = policies.events::<NetworkPolicy>().for_each(|_| std::future::ready(()));
         scope.spawn_lasting_until_cancelled("policies", policies);
     }
 }

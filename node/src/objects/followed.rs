@@ -12,12 +12,11 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Volume};
 use kube::core::PartialObjectMeta;
-use kube::runtime::watcher::Event;
-use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Resource};
 use parking_lot::Mutex;
-use quorate_env::Scope;
+use quorate_env::{Env, Scope};
 use quorate_node_network::outage;
+use quorate_reflector::{Event, Watch};
 use tokio::sync::Notify;
 
 /// Objects that are watched at the same time; changes of further ones are seen when their pods look by themselves.
@@ -67,6 +66,7 @@ fn names(volume: &Volume) -> Vec<(Kind, String)> {
 #[derive(Clone)]
 pub struct Followed {
     client: kube::Client,
+    env: Env,
     scope: Scope,
     entries: Arc<Mutex<BTreeMap<Reference, Entry>>>,
 }
@@ -123,8 +123,8 @@ impl Drop for Interest {
 }
 
 impl Followed {
-    pub fn new(client: kube::Client, scope: Scope) -> Self {
-        Self { client, scope, entries: Arc::default() }
+    pub fn new(client: kube::Client, env: Env, scope: Scope) -> Self {
+        Self { client, env, scope, entries: Arc::default() }
     }
 
     /// Wake `wake` whenever one of the objects has changed.
@@ -155,14 +155,11 @@ impl Followed {
 
     async fn run_for_bundles(self, reference: Reference) {
         let api: Api<PartialObjectMeta<ClusterTrustBundle>> = Api::all(self.client.clone());
-        let mut events = std::pin::pin!(
-            quorate_reflector::watcher(api, watcher::Config::default()).backoff(outage::watch_backoff())
-        );
+        let mut events =
+            Watch::new(api, &self.env).retry(outage::WATCH_RETRY).events::<PartialObjectMeta<ClusterTrustBundle>>();
         while let Some(event) = events.next().await {
-            match event {
-                Ok(Event::Init | Event::InitApply(_)) => {}
-                Ok(Event::InitDone | Event::Apply(_) | Event::Delete(_)) => self.tell(&reference),
-                Err(error) => tracing::debug!(%error, "the watch of trust bundles was interrupted"),
+            if !matches!(event, Event::Init | Event::InitApply(_)) {
+                self.tell(&reference);
             }
         }
     }
@@ -173,30 +170,26 @@ impl Followed {
         K: serde::de::DeserializeOwned,
     {
         let api: Api<PartialObjectMeta<K>> = Api::namespaced(self.client.clone(), &reference.namespace);
-        let only = watcher::Config::default().fields(&format!("metadata.name={}", reference.name));
-        let mut events = std::pin::pin!(quorate_reflector::watcher(api, only).backoff(outage::watch_backoff()));
+        let watch = Watch::new(api, &self.env).fields(&format!("metadata.name={}", reference.name));
+        let mut events = watch.retry(outage::WATCH_RETRY).events();
         let (mut known, mut listed) = (None, None);
         let mut is_first = true;
         while let Some(event) = events.next().await {
             let version = |object: &PartialObjectMeta<K>| object.metadata.resource_version.clone();
             let is_it = |object: &PartialObjectMeta<K>| object.metadata.name.as_ref() == Some(&reference.name);
             let now = match event {
-                Ok(Event::Init) => {
+                Event::Init => {
                     listed = None;
                     continue;
                 }
-                Ok(Event::InitApply(object)) if is_it(&object) => {
+                Event::InitApply(object) if is_it(&object) => {
                     listed = version(&object);
                     continue;
                 }
-                Ok(Event::InitDone) => listed.take(),
-                Ok(Event::Apply(object)) if is_it(&object) => version(&object),
-                Ok(Event::Delete(object)) if is_it(&object) => None,
-                Ok(_) => continue,
-                Err(error) => {
-                    tracing::debug!(%error, ?reference, "a watch of an object that pods use was interrupted");
-                    continue;
-                }
+                Event::InitDone => listed.take(),
+                Event::Apply(object) if is_it(&object) => version(&object),
+                Event::Delete(object) if is_it(&object) => None,
+                _ => continue,
             };
             // The first list may be newer than what the pods were given.
             if is_first || now != known {

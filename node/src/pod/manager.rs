@@ -11,12 +11,11 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::Event;
 use parking_lot::RwLock;
 use quorate_env::{Scope, blocking};
 use quorate_node_network::events::Level;
 use quorate_node_network::outage;
+use quorate_reflector::{Event, Watch};
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{self, Refusal};
@@ -181,18 +180,18 @@ impl Manager {
     ) {
         let period = if self.fleet.is_some() { FLEET_RELIST_PERIOD } else { RELIST_PERIOD };
         let mut events = match fed {
-            Some(mut fed) => futures::stream::poll_fn(move |context| fed.poll_recv(context)).map(Ok).boxed(),
+            Some(mut fed) => futures::stream::poll_fn(move |context| fed.poll_recv(context)).boxed(),
             None => {
                 let api: Api<Pod> = Api::all(self.runner.client.clone());
                 let selector = format!("spec.nodeName={}", self.runner.config.name);
-                let watch = quorate_reflector::lean_watcher(api, outage::long_watch().fields(&selector))
-                    .backoff(outage::watch_backoff());
+                let env = &self.runner.env;
+                let watch = outage::long_watch(Watch::new(api, env), env).fields(&selector).lean().events();
                 let mut awaits_api = self.shared.awaits_api.subscribe();
                 let once_online = async move {
                     drop(awaits_api.wait_for(|awaits| !awaits).await);
                     watch
                 };
-                futures::stream::once(once_online).flatten().map(|event| event.map(Box::new)).boxed()
+                futures::stream::once(once_online).flatten().map(Box::new).boxed()
             }
         };
         for pod in self.pods.all() {
@@ -206,8 +205,7 @@ impl Manager {
         loop {
             tokio::select! {
                 event = events.next() => match event {
-                    Some(Ok(event)) => Box::pin(self.note(*event)).await,
-                    Some(Err(error)) => tracing::debug!(%error, "watch of pods interrupted"),
+                    Some(event) => Box::pin(self.note(*event)).await,
                     None => return,
                 },
                 uid = ended.recv() => {

@@ -14,10 +14,10 @@ use k8s_openapi::api::certificates::v1::{
 };
 use k8s_openapi::api::core::v1::{Node, Pod, PodCertificateProjection, ServiceAccount};
 use kube::api::{Api, ObjectMeta, PostParams};
-use kube::runtime::watcher::{self, Event};
 use kube::{Resource, ResourceExt};
 use parking_lot::Mutex;
 use quorate_env::{Env, blocking};
+use quorate_reflector::{Event, Failure, Watch};
 
 use super::content::RENEW_RETRY;
 use super::key::{self, KeyError};
@@ -33,7 +33,7 @@ pub enum CertificateError {
     #[error("while creating PodCertificateRequest")]
     Create(#[from] Box<kube::Error>),
     #[error("while watching PodCertificateRequest")]
-    Watch(#[from] Box<watcher::Error>),
+    Watch(#[from] Failure),
     #[error("credential bundle is not issued yet")]
     Pending,
     #[error("PodCertificateRequest was deleted before it was issued")]
@@ -173,11 +173,10 @@ impl Certificates {
 
     async fn answer(&self, pod: &Pod, asked: &Asked) -> Result<Credential, CertificateError> {
         // A node may watch only what names it.
-        let only =
-            watcher::Config::default().fields(&format!("spec.nodeName={},metadata.name={}", node_of(pod), asked.name));
-        let mut events = Box::pin(quorate_reflector::watcher(self.requests(pod), only));
+        let only = format!("spec.nodeName={},metadata.name={}", node_of(pod), asked.name);
+        let mut events = Watch::new(self.requests(pod), &self.env).fields(&only).results::<PodCertificateRequest>();
         let mut is_there = false;
-        while let Some(event) = events.try_next().await.map_err(Box::new)? {
+        while let Some(event) = events.try_next().await? {
             match event {
                 Event::InitApply(request) | Event::Apply(request) => {
                     match verdict(request.status.unwrap_or_default(), asked) {

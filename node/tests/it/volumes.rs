@@ -28,7 +28,7 @@ fn pod(volumes: &Value, mounts: &Value) -> Pod {
 }
 
 fn volumes(directory: &Path, scope: &Scope) -> Volumes {
-    let objects = Objects::start(FakeApi::default().client(), scope);
+    let objects = Objects::start(FakeApi::default().client(), &Env::real(), scope);
     Volumes::new(directory.to_owned(), objects, Env::real(), Allocatable { cpu_milli: 1000, memory_bytes: 1 << 30 })
 }
 
@@ -93,7 +93,7 @@ async fn a_change_of_what_a_volume_is_filled_from_wakes_its_pod() {
     let (api, scope) = (FakeApi::default(), Scope::root("test"));
     api.put("configmaps", config_map("used", "1"));
     api.put("configmaps", config_map("other", "1"));
-    let objects = Objects::start(api.client(), &scope);
+    let objects = Objects::start(api.client(), &Env::real(), &scope);
     let projected = json!({"name": "v", "projected": {"sources": [{"configMap": {"name": "used"}}]}});
     let both = pod(&json!([projected, {"name": "w", "secret": {"secretName": "s"}}]), &json!([]));
     let pod = pod(&json!([projected]), &json!([]));

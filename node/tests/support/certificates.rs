@@ -28,7 +28,7 @@ async fn a_certificate_is_awaited_renewed_with_a_new_key_and_kept_when_the_next_
     let clock = Clock::simulated("2030-01-01T00:00:00Z".parse().unwrap());
     let env = Env { clock: clock.clone(), ..Env::real() };
     let node = Allocatable { cpu_milli: 1, memory_bytes: 1 };
-    let volumes = Volumes::new(home.path().to_owned(), Objects::start(api.client(), &scope), env, node);
+    let volumes = Volumes::new(home.path().to_owned(), Objects::start(api.client(), &env, &scope), env, node);
     let source = json!({"signerName": "s/s", "keyType": "ED25519", "keyPath": "key", "certificateChainPath": "chain"});
     let pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "default", "uid": "u"},

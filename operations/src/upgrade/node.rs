@@ -8,7 +8,7 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Env, Scope};
 use quorate_reflector::client::{Client, Request};
-use quorate_reflector::{Config, Event};
+use quorate_reflector::{Event, Retry, Watch};
 use serde_json::json;
 
 use super::machine::Machine;
@@ -32,7 +32,8 @@ struct Follower {
 
 pub fn follow(machine: Arc<Machine>, name: &str, keeps_pods: bool, client: kube::Client, env: &Env, scope: &Scope) {
     let (api, clock, started) = (kube::Api::<Node>::all(client.clone()), env.clock.clone(), env.clock.wall());
-    let mut events = quorate_reflector::watcher(api, Config::default().fields(&format!("metadata.name={name}")));
+    let mut events =
+        Watch::new(api, env).fields(&format!("metadata.name={name}")).retry(Retry::every(RETRY)).events::<Node>();
     let client = Client::new(client, env.clone());
     let mut follower = Follower {
         machine,
@@ -45,14 +46,7 @@ pub fn follow(machine: Arc<Machine>, name: &str, keeps_pods: bool, client: kube:
     };
     scope.spawn_until_cancelled("upgrades", async move {
         while let Some(event) = events.next().await {
-            let node = match event {
-                Ok(Event::Apply(node) | Event::InitApply(node)) => node,
-                Ok(_) => continue,
-                Err(_interrupted) => {
-                    clock.sleep(RETRY).await;
-                    continue;
-                }
-            };
+            let (Event::Apply(node) | Event::InitApply(node)) = event else { continue };
             follower.has_started |= has_reported_ready(&node, started);
             if follower.machine.process.is_on_trial() {
                 if follower.has_started {

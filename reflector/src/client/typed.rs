@@ -11,7 +11,7 @@
 //! }
 //! ```
 //!
-//! Only a 429 counts here: after a 5xx these callers reach another member. [`crate::watcher`] needs none of this.
+//! Only a 429 counts here: after a 5xx these callers reach another member. A [`crate::Watch`] needs none of this.
 
 use std::time::Duration;
 

@@ -71,7 +71,7 @@ impl Claims {
 
     /// Adds the devices to the requests of a namespace's pods. None until claims and classes have been listed.
     pub(super) fn charge(&self, namespace: &str, pods: &mut [Arc<Pod>], evicted: &BTreeSet<String>) -> Option<()> {
-        let (claims, classes) = (self.all.within(namespace)?, self.classes.all()?);
+        let (claims, classes) = (self.all.within(namespace)?, self.classes.snapshot()?);
         let claims: BTreeMap<&String, &Claim> = claims.iter().map(|claim| (&claim.name, &**claim)).collect();
         let mut tried = self.tried.lock();
         tried.retain(|key, _| key.0 != namespace || claims.get(&key.1).is_some_and(|claim| claim.allocated.is_none()));

@@ -27,7 +27,7 @@ pub(crate) async fn run(client: Client, schedulers: Schedulers, scope: Scope) {
     let mut running: BTreeMap<(String, Option<i64>), Scope> = BTreeMap::new();
     loop {
         wake.notified().await;
-        let Some(all) = policies.all() else { continue };
+        let Some(all) = policies.snapshot() else { continue };
         let mut earlier = std::mem::take(&mut running);
         for policy in all.into_values().filter(|policy| policy["spec"]["suspend"] != true) {
             let id = (text(&policy, "/metadata/uid").to_owned(), policy["metadata"]["generation"].as_i64());

@@ -9,12 +9,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use kube::api::{Api, ApiResource, DynamicObject};
-use kube::runtime::watcher::{self, Event};
-use quorate_env::{Backoff, Env, Scope};
-use quorate_reflector::{Decoder, Progress};
+use quorate_env::{Env, Scope};
+use quorate_reflector::{Event, Progress, Watch};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::Change;
@@ -27,10 +25,6 @@ use crate::pod::{PodInfo, PodKey, Sharing, Unreadable, string_map};
 use crate::preemption_state::Budget;
 use crate::storage::{Kind, Update};
 use crate::view::{Claim, OwnerKind, Source};
-
-const RETRY_INITIAL: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(5);
-const AS_VALUE: Decoder<Value> = |json| serde_json::from_slice(json);
 
 /// One event of a watch. Claims and classes concern both the view and its storage, which must change together.
 #[derive(Debug, Default)]
@@ -47,6 +41,12 @@ pub(super) struct Sink {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) progress: Progress,
     pub(super) env: Env,
+}
+
+impl Sink {
+    pub(super) fn watch(&self, api: Api<DynamicObject>) -> Watch {
+        Watch::new(api, &self.env).lean().progress(&self.progress)
+    }
 }
 
 /// One watch per resource, until the scope is cancelled.
@@ -83,39 +83,31 @@ pub(super) fn start(client: &kube::Client, sink: &Sink, scope: &Scope) {
     scope.spawn_until_cancelled("watch-poddisruptionbudgets", watch_budgets(budgets, sink.clone()));
 }
 
-async fn watch_budgets(api: Api<DynamicObject>, Sink { inputs, progress, env }: Sink) {
-    let mut events = progress.watcher(api, watcher::Config::default(), AS_VALUE);
-    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
+async fn watch_budgets(api: Api<DynamicObject>, sink: Sink) {
+    let mut events = sink.watch(api).events::<Value>();
     let mut listed = BTreeMap::new();
     while let Some(event) = events.next().await {
         let observed = match event {
-            Ok(Event::Init) => {
+            Event::Init => {
                 listed.clear();
                 continue;
             }
-            Ok(Event::InitApply(object)) => {
+            Event::InitApply(object) => {
                 listed.insert(key(&object), Budget::from_json(&object));
                 continue;
             }
-            Ok(Event::InitDone) => Observed::Budgets(std::mem::take(&mut listed)),
-            Ok(Event::Apply(object)) => Observed::Budget(key(&object), Some(Budget::from_json(&object))),
-            Ok(Event::Delete(object)) => Observed::Budget(key(&object), None),
-            Err(error) => {
-                tracing::debug!(%error, "watch of disruption budgets interrupted");
-                env.clock.sleep(backoff.next_delay()).await;
-                continue;
-            }
+            Event::InitDone => Observed::Budgets(std::mem::take(&mut listed)),
+            Event::Apply(object) => Observed::Budget(key(&object), Some(Budget::from_json(&object))),
+            Event::Delete(object) => Observed::Budget(key(&object), None),
         };
-        backoff.reset();
-        if inputs.send(Input { preemption: Some(observed), ..Input::default() }).await.is_err() {
+        if sink.inputs.send(Input { preemption: Some(observed), ..Input::default() }).await.is_err() {
             return;
         }
     }
 }
 
-async fn watch_devices(api: Api<DynamicObject>, kind: DeviceKind, Sink { inputs, progress, env }: Sink) {
-    let mut events = progress.watcher(api, watcher::Config::default(), AS_VALUE);
-    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
+async fn watch_devices(api: Api<DynamicObject>, kind: DeviceKind, sink: Sink) {
+    let mut events = sink.watch(api).optional().results::<Value>();
     let mut listed = BTreeSet::new();
     while let Some(event) = events.next().await {
         let update = match event {
@@ -130,27 +122,13 @@ async fn watch_devices(api: Api<DynamicObject>, kind: DeviceKind, Sink { inputs,
             Ok(Event::InitDone) => DeviceUpdate::Listed(kind, std::mem::take(&mut listed)),
             Ok(Event::Apply(object)) => DeviceUpdate::Put(kind, key(&object), object),
             Ok(Event::Delete(object)) => DeviceUpdate::Gone(kind, key(&object)),
-            Err(error) => {
-                tracing::debug!(%error, ?kind, "watch interrupted");
-                env.clock.sleep(backoff.next_delay()).await;
-                if !is_refusal(&error) {
-                    continue;
-                }
-                DeviceUpdate::Refused(kind)
-            }
+            Err(failure) if failure.is_refusal() => DeviceUpdate::Refused(kind),
+            Err(_) => continue,
         };
-        if !matches!(update, DeviceUpdate::Refused(_)) {
-            backoff.reset();
-        }
-        if inputs.send(Input { devices: Some(update), ..Input::default() }).await.is_err() {
+        if sink.inputs.send(Input { devices: Some(update), ..Input::default() }).await.is_err() {
             return;
         }
     }
-}
-
-fn is_refusal(error: &watcher::Error) -> bool {
-    use watcher::Error::{InitialListFailed, WatchStartFailed};
-    matches!(error, InitialListFailed(kube::Error::Api(status)) | WatchStartFailed(kube::Error::Api(status)) if matches!(status.code, 403 | 404))
 }
 
 fn resource(source: Source) -> ApiResource {
@@ -184,36 +162,17 @@ fn seen(source: Source, key: PodKey, object: &Value) -> Result<Change, Unreadabl
     })
 }
 
-async fn watch(
-    api: Api<DynamicObject>,
-    source: Option<Source>,
-    kind: Option<Kind>,
-    Sink { inputs, progress, env }: Sink,
-) {
-    let mut events = progress.watcher(api, watcher::Config::default(), AS_VALUE);
-    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
+async fn watch(api: Api<DynamicObject>, source: Option<Source>, kind: Option<Kind>, sink: Sink) {
+    let mut events = sink.watch(api).events::<Value>();
     let mut listed = Vec::new();
     let mut sharing = Sharing::default();
     while let Some(event) = events.next().await {
-        let mut told = match event {
-            Ok(event) => {
-                // `Init` precedes every attempt to list, also one that fails.
-                if !matches!(event, Event::Init) {
-                    backoff.reset();
-                }
-                translate(source, kind, event, &mut listed)
-            }
-            Err(error) => {
-                tracing::debug!(%error, ?source, ?kind, "watch interrupted");
-                env.clock.sleep(backoff.next_delay()).await;
-                None
-            }
-        };
+        let mut told = translate(source, kind, event, &mut listed);
         if let Some(Input { change: Some(Change::Pod(pod)), .. }) = &mut told {
             sharing.share(pod);
         }
         if let Some(input) = told
-            && inputs.send(input).await.is_err()
+            && sink.inputs.send(input).await.is_err()
         {
             return;
         }

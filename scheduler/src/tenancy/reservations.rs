@@ -46,7 +46,7 @@ pub(super) async fn run(client: Client, link: Link, scheduler_names: Vec<String>
             () = wake.notified() => {}
             () = client.env().clock.sleep(TICK), if !is_idle => {}
         }
-        let Some(all) = mirror.all() else { continue };
+        let Some(all) = mirror.snapshot() else { continue };
         is_idle = all.is_empty();
         // Before the confirmation: the loop reads the link before each decision.
         link.reserve(all.clone());

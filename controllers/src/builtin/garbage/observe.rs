@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::{StreamExt, pin_mut};
+use futures::StreamExt;
 use kube::api::{Api, DynamicObject, PartialObjectMeta};
-use kube::runtime::watcher::{self, Event};
 use quorate_api::name::ObjectKey;
-use quorate_env::{Backoff, Env, Scope};
+use quorate_env::{Env, Scope};
+use quorate_reflector::{Event, Watch};
 
 use super::{Item, Shared};
 use crate::control_loop::ControllerLoop;
-use crate::informer::{Cache, Change, Delta, NODE_LEASES, RETRY_INITIAL, RETRY_MAX};
+use crate::informer::{Cache, Change, Delta, NODE_LEASES};
 use crate::kind::{Kind, ResourceType};
 use crate::objects::{Lease, Projected};
 
@@ -86,24 +86,13 @@ impl Observer {
     async fn follow(self, resource: ResourceType) {
         let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(self.client.clone(), &resource.for_kube());
         let field_selector = Kind::Lease.is(&resource).then(|| format!("metadata.namespace!={NODE_LEASES}"));
-        let events = quorate_reflector::lean_watcher(api, watcher::Config { field_selector, ..Default::default() });
-        pin_mut!(events);
+        let mut events =
+            Watch::new(api, &self.env).fields(&field_selector.unwrap_or_default()).lean().optional().events();
+
         let resource = Arc::new(resource);
-        let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
         let mut listed = BTreeSet::new();
         while let Some(event) = events.next().await {
-            match event {
-                Ok(event) => {
-                    if !matches!(event, Event::Init) {
-                        backoff.reset();
-                    }
-                    self.absorb(&resource, event, &mut listed);
-                }
-                Err(error) => {
-                    tracing::debug!(%error, kind = %resource.kind, "watch interrupted");
-                    self.env.clock.sleep(backoff.next_delay()).await;
-                }
-            }
+            self.absorb(&resource, event, &mut listed);
         }
     }
 

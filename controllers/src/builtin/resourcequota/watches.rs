@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::{StreamExt, pin_mut};
+use futures::StreamExt;
 use kube::api::{Api, DynamicObject, PartialObjectMeta};
-use kube::runtime::watcher::{self, Event};
 use quorate_api::name::ObjectKey;
-use quorate_env::{Backoff, Env, Scope};
+use quorate_env::{Env, Scope};
+use quorate_reflector::{Event, Watch};
 use tokio::sync::watch;
 
 use crate::control_loop::ControllerLoop;
-use crate::informer::{RETRY_INITIAL, RETRY_MAX};
 use crate::kind::{Kind, ResourceType};
 
 /// The shared cache tells of these.
@@ -61,22 +60,13 @@ impl Watches {
 
     async fn follow(self, kind: ResourceType) {
         let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(self.client.clone(), &kind.for_kube());
-        let events = quorate_reflector::watcher(api, watcher::Config::default());
-        pin_mut!(events);
-        let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
+        let mut events = Watch::new(api, &self.env).optional().events::<PartialObjectMeta<DynamicObject>>();
         while let Some(event) = events.next().await {
             match event {
-                Ok(Event::Delete(object)) => self.wake(&kind, object.metadata.namespace.as_deref()),
+                Event::Delete(object) => self.wake(&kind, object.metadata.namespace.as_deref()),
                 // Anything may have gone while nobody watched.
-                Ok(Event::InitDone) => {
-                    backoff.reset();
-                    self.wake(&kind, None);
-                }
-                Ok(Event::Init | Event::InitApply(_) | Event::Apply(_)) => {}
-                Err(error) => {
-                    tracing::debug!(%error, kind = %kind.kind, "watch interrupted");
-                    self.env.clock.sleep(backoff.next_delay()).await;
-                }
+                Event::InitDone => self.wake(&kind, None),
+                Event::Init | Event::InitApply(_) | Event::Apply(_) => {}
             }
         }
     }

@@ -275,7 +275,8 @@ impl Planner {
     }
 
     fn start_worker(&self, name: &str, member: &MemberCluster) -> Peer {
-        let rest = api_client(member.client.clone(), self.inputs.hub.rest.env().clone());
+        let rest =
+            api_client(member.client.clone(), self.inputs.hub.rest.env().clone()).with_cluster(member.cluster.name());
         let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.inputs.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
         scope.spawn_until_cancelled("propagate", worker::run(Arc::clone(&link), receiver));

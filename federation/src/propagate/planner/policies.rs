@@ -33,7 +33,7 @@ fn watch_kind(hub: &Arc<Hub>, resource: Resource, scope: &Scope) -> Cache {
     let source = Source::new(&hub.rest, resource);
     let hub = Arc::clone(hub);
 
-    Cache::start(scope, source, move |key| {
+    source.cache(scope, move |key| {
         hub.mark(|dirty| match key.cloned() {
             Some((namespace, name)) => drop(dirty.policies.insert(PolicyName { namespace, name })),
             None => dirty.all_policies = true,

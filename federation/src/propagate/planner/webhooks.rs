@@ -27,7 +27,7 @@ const CONFIGURATIONS: [Resource; 2] = [
 pub(super) fn watch(hub: &Arc<Hub>, scope: &Scope) -> [Cache; 2] {
     CONFIGURATIONS.map(|resource| {
         let (source, hub) = (Source::new(&hub.rest, resource), Arc::clone(hub));
-        Cache::start(scope, source, move |_| hub.mark(|dirty| dirty.webhooks = true))
+        source.cache(scope, move |_| hub.mark(|dirty| dirty.webhooks = true))
     })
 }
 

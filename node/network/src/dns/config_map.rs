@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::runtime::watcher::Event;
 use quorate_env::durable::{self, Access};
 use quorate_env::{Backoff, Env, blocking};
+use quorate_reflector::{Event, Retry, Watch};
 use tokio::sync::watch;
 
 use super::config::{Config, Data};
@@ -30,11 +30,9 @@ pub(super) async fn follow(client: kube::Client, latest: watch::Sender<ConfigMap
     let api = kube::Api::<ConfigMap>::namespaced(client, NAMESPACE);
     await_permission(&api, &env).await;
 
-    let selection = outage::long_watch().fields(&format!("metadata.name={NAME}"));
-    let mut events = quorate_reflector::watcher(api.clone(), selection);
-    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
+    let watch = outage::long_watch(Watch::new(api.clone(), &env), &env).fields(&format!("metadata.name={NAME}"));
+    let mut events = watch.retry(Retry::between(RETRY_INITIAL, RETRY_MAX)).results();
     let mut listed = ConfigMap::default();
-    let mut is_logged = false;
 
     while let Some(event) = events.next().await {
         let current = match event {
@@ -49,25 +47,19 @@ pub(super) async fn follow(client: kube::Client, latest: watch::Sender<ConfigMap
             Ok(Event::InitDone) => std::mem::take(&mut listed),
             Ok(Event::Apply(found)) => found,
             Ok(Event::Delete(_)) => ConfigMap::default(),
-            Err(error) => {
-                if outage::is_forbidden_watch(&error) {
+            Err(failure) => {
+                if failure.is_forbidden() {
                     await_permission(&api, &env).await;
                 }
-                if !outage::explains_watch(&error) && !std::mem::replace(&mut is_logged, true) {
-                    tracing::warn!(%error, "the watch of the ConfigMap {NAMESPACE}/{NAME} was interrupted; retrying");
-                }
-                env.clock.sleep(backoff.next_delay()).await;
                 continue;
             }
         };
 
-        backoff.reset();
-        is_logged = false;
         latest.send_replace(current);
     }
 }
 
-/// A refusal is expected from an upstream API server, and the reflector would log a warning for each.
+/// A refusal is expected from an upstream API server, so it must not count as a failing watch.
 async fn await_permission(api: &kube::Api<ConfigMap>, env: &Env) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let mut forbidden_backoff = None;

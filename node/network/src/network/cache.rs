@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use kube::runtime::watcher::Event;
 use parking_lot::Mutex;
 use quorate_env::durable::{self, Access};
 use quorate_env::{Clock, Scope, blocking};
+use quorate_reflector::Event;
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::Instant;

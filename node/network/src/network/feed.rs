@@ -4,8 +4,8 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Endpoints, Node};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Client;
-use kube::runtime::watcher;
 use quorate_env::{Env, Scope};
+use quorate_reflector::{Event, Events};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -92,7 +92,7 @@ pub(super) fn member_updates(client: &Client, env: &Env, scope: &Scope) -> mpsc:
     receiver
 }
 
-async fn forward(source: Source, mut events: watch::Events, sender: mpsc::Sender<Update>) {
+async fn forward(source: Source, mut events: Events<Object>, sender: mpsc::Sender<Update>) {
     let mut list = Batch::default();
     while let Some(event) = events.next().await {
         for update in translate(source, event, &mut list) {
@@ -104,28 +104,28 @@ async fn forward(source: Source, mut events: watch::Events, sender: mpsc::Sender
 }
 
 /// A list is passed on as a whole, so that what vanished while the watch was down vanishes here.
-fn translate(source: Source, event: watcher::Event<Object>, list: &mut Batch) -> Vec<Update> {
+fn translate(source: Source, event: Event<Object>, list: &mut Batch) -> Vec<Update> {
     match event {
-        watcher::Event::Init => {
+        Event::Init => {
             *list = Batch::default();
             Vec::new()
         }
-        watcher::Event::InitApply(object) => {
+        Event::InitApply(object) => {
             list.add(source, &object);
             Vec::new()
         }
-        watcher::Event::InitDone => {
+        Event::InitDone => {
             let tunnels = (source == Source::Slices).then(|| Update::Tunnels(list.tunnels.take()));
             tunnels.into_iter().chain([std::mem::take(list).into_list(source), Update::Listed(source)]).collect()
         }
-        watcher::Event::Apply(object) => {
+        Event::Apply(object) => {
             let mut batch = Batch::default();
             if !batch.add(source, &object) {
                 return Vec::new();
             }
             vec![batch.into_single(source).unwrap_or_else(|| gone(source, &object))]
         }
-        watcher::Event::Delete(object) => vec![gone(source, &object)],
+        Event::Delete(object) => vec![gone(source, &object)],
     }
 }
 
@@ -210,7 +210,7 @@ mod tests {
         let mut apply = |source, mut object: Value, label: &str| {
             object["metadata"] = json!({"namespace": "default", "name": "web",
                 "labels": {"kubernetes.io/service-name": "web", label: ""}});
-            let update = translate(source, watcher::Event::Apply(object.into()), &mut Batch::default()).remove(0);
+            let update = translate(source, Event::Apply(object.into()), &mut Batch::default()).remove(0);
             let Update::Catalog(change) = update else { panic!("no change of the catalog") };
             assert!(catalog.update(change).contains(&key), "a change of labels alone is planned too");
             assert!(catalog.service(&key).is_some());
@@ -227,11 +227,11 @@ mod tests {
     fn an_undecodable_object_is_skipped_and_the_rest_of_its_list_is_kept() {
         let mut list = Batch::default();
         let mut step = |event| translate(Source::Services, event, &mut list);
-        step(watcher::Event::InitApply(service("bad", json!("eighty"))));
-        step(watcher::Event::InitApply(service("good", json!(80))));
-        let updates = step(watcher::Event::InitDone);
+        step(Event::InitApply(service("bad", json!("eighty"))));
+        step(Event::InitApply(service("good", json!(80))));
+        let updates = step(Event::InitDone);
         let Update::Catalog(Change::Services(services)) = &updates[0] else { panic!("{updates:?}") };
         assert_eq!(services.iter().map(|entry| entry.service.key.name.as_str()).collect::<Vec<_>>(), ["good"]);
-        assert!(step(watcher::Event::Apply(service("good", json!("eighty")))).is_empty(), "the last version stays");
+        assert!(step(Event::Apply(service("good", json!("eighty")))).is_empty(), "the last version stays");
     }
 }

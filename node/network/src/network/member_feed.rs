@@ -12,9 +12,9 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{BoxStream, select_all};
 use kube::Client;
-use kube::runtime::watcher::Event;
 use quorate_env::Env;
 use quorate_env::clock::Instant;
+use quorate_reflector::Event;
 use serde::Deserialize;
 
 pub use self::frames::{Frame, Frames, Revisions};
@@ -79,7 +79,7 @@ impl Reader {
     async fn next(&mut self) -> Item {
         loop {
             match self.queue.pop_front() {
-                Some(Queued::Event(source, event)) => match decoded(event) {
+                Some(Queued::Event(source, event)) => match event.try_map(|json| serde_json::from_slice(&json)) {
                     Ok(event) => return Item::Event(source, event),
                     Err(error) => {
                         tracing::warn!(%error, "skipping an object of the member's feed that cannot be decoded");
@@ -165,14 +165,4 @@ impl Reader {
         }
         Ok(())
     }
-}
-
-fn decoded(event: Event<Bytes>) -> serde_json::Result<Event<Object>> {
-    Ok(match event {
-        Event::Init => Event::Init,
-        Event::InitDone => Event::InitDone,
-        Event::InitApply(object) => Event::InitApply(serde_json::from_slice(&object)?),
-        Event::Apply(object) => Event::Apply(serde_json::from_slice(&object)?),
-        Event::Delete(object) => Event::Delete(serde_json::from_slice(&object)?),
-    })
 }

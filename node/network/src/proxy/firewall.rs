@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1 as core;
 use quorate_env::Env;
-use quorate_reflector::{Config, Event, watcher};
+use quorate_reflector::{Event, Retry, Watch};
 
 use super::family::Family;
 use super::nft::{self, NftError};
@@ -21,11 +21,12 @@ use crate::catalog::{ServiceKey, service_from};
 const TABLE: &str = "quorate_firewall";
 /// The table is written again this often, in case something has flushed the ruleset.
 const RESYNC: Duration = Duration::from_secs(30);
-const WATCH_RETRY: Duration = Duration::from_secs(1);
+const WATCH_RETRY: Retry = Retry::every(Duration::from_secs(1));
 
 /// Follows the Services that the label selector matches. Ends only if `nft` fails.
 pub fn run(client: kube::Client, labels: &str, env: Env) -> BoxFuture<'static, NftError> {
-    let mut events = watcher(kube::Api::<core::Service>::all(client), Config::default().labels(labels));
+    let mut events =
+        Watch::new(kube::Api::<core::Service>::all(client), &env).labels(labels).retry(WATCH_RETRY).events();
     let follow = async move {
         // `None` until the first list is complete: before that, a write would open the ports of the rest.
         let (mut services, mut listing) = (None::<BTreeMap<ServiceKey, core::Service>>, BTreeMap::new());
@@ -39,15 +40,11 @@ pub fn run(client: kube::Client, labels: &str, env: Env) -> BoxFuture<'static, N
                 }
             };
             match (event, &mut services) {
-                (Some(Ok(Event::Init)), _) => listing.clear(),
-                (Some(Ok(Event::InitApply(service))), _) => drop(listing.insert(key(&service), service)),
-                (Some(Ok(Event::InitDone)), services) => *services = Some(std::mem::take(&mut listing)),
-                (Some(Ok(Event::Apply(service))), Some(services)) => drop(services.insert(key(&service), service)),
-                (Some(Ok(Event::Delete(service))), Some(services)) => drop(services.remove(&key(&service))),
-                (Some(Err(error)), _) => {
-                    tracing::warn!(%error, "cannot watch Services; retrying");
-                    env.clock.sleep(WATCH_RETRY).await;
-                }
+                (Some(Event::Init), _) => listing.clear(),
+                (Some(Event::InitApply(service)), _) => drop(listing.insert(key(&service), service)),
+                (Some(Event::InitDone), services) => *services = Some(std::mem::take(&mut listing)),
+                (Some(Event::Apply(service)), Some(services)) => drop(services.insert(key(&service), service)),
+                (Some(Event::Delete(service)), Some(services)) => drop(services.remove(&key(&service))),
                 _ => {}
             }
             let Some(wanted) = services.as_ref().map(transaction).filter(|wanted| *wanted != written) else { continue };

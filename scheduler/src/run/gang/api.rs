@@ -7,10 +7,10 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::scheduling::v1beta1::PodGroup;
 use kube::api::{Api, ApiResource, DynamicObject};
-use kube::runtime::watcher::{self, Event};
 use quorate_api::condition;
 use quorate_env::Backoff;
 use quorate_reflector::client::{Client, Error, Request};
+use quorate_reflector::{Event, Retry};
 use serde_json::{Value, json};
 
 use super::Settled;
@@ -27,14 +27,13 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// A server without PodGroups refuses the watch for good.
-const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
+const WATCH_RETRY: Retry = Retry::between(RETRY_INITIAL, Duration::from_secs(30));
 /// A binding whose outcome is unknown is sent so often. If the first was committed, the next is refused and the watch shows it.
 const BIND_ATTEMPTS: u32 = 6;
 
-pub(in crate::run) async fn watch(client: kube::Client, Sink { inputs, progress, env }: Sink) {
+pub(in crate::run) async fn watch(client: kube::Client, sink: Sink) {
     let api: Api<DynamicObject> = Api::all_with(client, &ApiResource::erase::<PodGroup>(&()));
-    let mut events = progress.watcher(api, watcher::Config::default(), |json| serde_json::from_slice(json));
-    let mut backoff = Backoff::new(RETRY_INITIAL, WATCH_RETRY_MAX, env.random.clone());
+    let mut events = sink.watch(api).retry(WATCH_RETRY).optional().events::<DynamicObject>();
     let mut listed = BTreeMap::new();
     let key = |object: &DynamicObject| {
         (object.metadata.namespace.clone().unwrap_or_default(), object.metadata.name.clone().unwrap_or_default())
@@ -42,26 +41,20 @@ pub(in crate::run) async fn watch(client: kube::Client, Sink { inputs, progress,
     let group = |object: &DynamicObject| Group::from_json(&object.metadata, &object.data);
     while let Some(event) = events.next().await {
         let update = match event {
-            Ok(Event::Init) => {
+            Event::Init => {
                 listed.clear();
                 continue;
             }
-            Ok(Event::InitApply(object)) => {
+            Event::InitApply(object) => {
                 listed.insert(key(&object), group(&object));
                 continue;
             }
-            Ok(Event::InitDone) => Update::All(std::mem::take(&mut listed)),
-            Ok(Event::Apply(object)) => Update::One(key(&object), Some(group(&object))),
-            Ok(Event::Delete(object)) => Update::One(key(&object), None),
-            Err(error) => {
-                tracing::debug!(%error, "watch of PodGroups interrupted");
-                env.clock.sleep(backoff.next_delay()).await;
-                continue;
-            }
+            Event::InitDone => Update::All(std::mem::take(&mut listed)),
+            Event::Apply(object) => Update::One(key(&object), Some(group(&object))),
+            Event::Delete(object) => Update::One(key(&object), None),
         };
-        backoff.reset();
         let input = Input { preemption: Some(Observed::Groups(update)), ..Input::default() };
-        if inputs.send(input).await.is_err() {
+        if sink.inputs.send(input).await.is_err() {
             return;
         }
     }

@@ -55,7 +55,7 @@ impl Agent {
         let env = Env::real();
         let scope = Scope::root("test");
         let client = kube::Client::new(api, "default");
-        let objects = Objects::start(client.clone(), &scope);
+        let objects = Objects::start(client.clone(), &env, &scope);
         let events = Recorder::start("n", client, &env, &scope);
         let footprint = json!({"node": "n", "cgroupRoot": "", "cniBinDir": "", "cniConfDir": ""});
         let config = serde_json::from_value::<Footprint>(footprint).unwrap().config(root).unwrap();
