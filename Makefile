@@ -58,14 +58,14 @@ CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --pr
 DIST = $(TARGET)/dist
 VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 # The demo links none of the product's servers: it runs `quorate`.
-SHIPPED = $(FEATURES) -p quorate -p quorate-chaos -p quorate-tests --bin quorate --bin quorate-chaos --bin quorate-demo
+SHIPPED = $(FEATURES) -p quorate -p quorate-chaos -p quorate-demo --bins
 dist: setup-dist ## Pack a tarball and a Debian package, with install.sh and checksums, into dist/ of the target directory; ARCH=arm64 cross-builds them
 ifeq ($(CROSS),)
 	$(call cargo,build) --release $(PROFILED) $(SHIPPED)
-	src/package $(BUILT) $(DIST)
+	packaging/package $(BUILT) $(DIST)
 else ifeq ($(CROSS),arm64)
-	src/cross $(call cargo,build) --release $(SHIPPED)
-	src/package $(TARGET)/aarch64-unknown-linux-gnu/release $(DIST)
+	packaging/cross $(call cargo,build) --release $(SHIPPED)
+	packaging/package $(TARGET)/aarch64-unknown-linux-gnu/release $(DIST)
 else
 	$(error ARCH=$(ARCH): only arm64 can be cross-built)
 endif
@@ -78,11 +78,11 @@ release: ## The files to publish, checked, in publish/ of the target directory; 
 	rm -rf $(TARGET)/publish $(TARGET)/publish.part
 	for arch in $(or $(ARCHES),$$(dpkg --print-architecture)); do $(MAKE) dist ARCH=$$arch DIST=$(TARGET)/publish.part || exit; done
 	@[ "$$(git rev-parse HEAD; git status --porcelain)" = $(START) ] || { echo 'make release: the clone changed during the build; run it again' >&2; exit 1; }
-	src/release/check $(TARGET)/publish.part
+	packaging/check $(TARGET)/publish.part
 	mv $(TARGET)/publish.part $(TARGET)/publish
 
 image: setup-dist build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory
-	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
+	packaging/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
 
 # The simulators and the store's test rigs, optimised.
 rigs: setup-build
@@ -141,7 +141,7 @@ lint-scripts: setup
 clippy: setup rocksdb
 	$(call cargo,clippy) --workspace --all-targets --quiet -- -D warnings
 
-check: PACKAGE = $(if $(filter src quorate,$(CRATE)),quorate,quorate-$(CRATE:quorate-%=%))
+check: PACKAGE = $(if $(filter cli quorate,$(CRATE)),quorate,quorate-$(CRATE:quorate-%=%))
 # The cluster harnesses of the crate `tests` need the programs, and each fails if the filter selects none of its tests.
 check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call cargo,test) $(FEATURES) -p $(PACKAGE) --lib --bins --test architecture --quiet)
 check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_a_test_name
@@ -207,7 +207,7 @@ verify: root ## Run and record a release's pass of the tiers (hours); resumes; T
 test-peers: vet $(shell sed -n 's/^\[\(peer-.*\)\]$$/\1/p' tests/make/tiers.toml) ## Run the tiers `vet` and `peer-*`: upstream's programs against and beside ours (needs Go)
 
 advisories: ## Check the dependencies for known vulnerabilities, by ADVISORY_DB=DIR, a clone of RustSec's database
-	@src/release/advisories $(ADVISORY_DB)
+	@packaging/advisories $(ADVISORY_DB)
 
 include tests/make/tiers.mk
 

@@ -101,7 +101,7 @@ def tls(side=ssl.PROTOCOL_TLS_CLIENT):
 
 
 def free_port():
-    """Kept from others as tests/lab/src/port.rs tells."""
+    """Kept from others as chaos/lab/src/port.rs tells."""
     with socket.create_server(("127.0.0.1", 0)) as held, socket.create_connection(held.getsockname()):
         held.accept()[0].close()
         return held.getsockname()[1]

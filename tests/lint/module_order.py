@@ -22,7 +22,7 @@ from rust.items import end_of, imports, is_for_tests
 from rust.modules import Module, read_crate
 from rust.tokens import Group, Located, Tokens, at, path_at, text_of
 
-ORDERED = ("apiserver/server", "node", "node/network", "scheduler", "controllers", "federation", "raft-store", "operations", "src")
+ORDERED = ("apiserver/server", "node", "node/network", "scheduler", "controllers", "federation", "raft-store", "operations", "cli")
 
 
 def paths(tokens: Tokens) -> Iterator[tuple[int, Sequence[str]]]:

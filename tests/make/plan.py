@@ -27,7 +27,7 @@ LONGEST = (
     "store-faults-short",
     "scenarios-short",
     "cluster --apart",
-    "src it",
+    "cli it",
     "raft-store it",
     "node containerd",
     "node it",

@@ -74,7 +74,7 @@ deny:
 	tests/release/advisories
 
 test-install: root dist
-	src/release/check $(DIST)
+	packaging/check $(DIST)
 	tests/install package $(DIST)
 	tests/install tarball $(DIST)
 	tests/install cargo $(INSTALL_FLAGS)

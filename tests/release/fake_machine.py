@@ -7,7 +7,7 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-SCRIPT = Path(__file__).resolve().parents[2] / "src/release/install.sh"
+SCRIPT = Path(__file__).resolve().parents[2] / "packaging/install.sh"
 TOKEN = "abcdef.0123456789abcdef"
 #: All that the script finds on its PATH, beside the stand-ins.
 TOOLS = "sh cat chmod cp curl cut date env find grep gzip mkdir mktemp mv rm sed sha256sum sleep tar tr wc"

@@ -1,4 +1,4 @@
-"""Tests of src/release/install.sh, on a fake machine and against an HTTP server on loopback.
+"""Tests of packaging/install.sh, on a fake machine and against an HTTP server on loopback.
 
 The comments name the reports of k3s, k0s and RKE2 that a test comes from.
 """

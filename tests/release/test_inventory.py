@@ -1,4 +1,4 @@
-"""Tests of src/release/inventory.py, on a small workspace that is never compiled."""
+"""Tests of packaging/inventory.py, on a small workspace that is never compiled."""
 
 import json
 import subprocess
@@ -33,7 +33,7 @@ class Inventory(unittest.TestCase):
     def take_inventory(self) -> str:
         """Its error message, if it fails."""
         subprocess.run(["cargo", "generate-lockfile", "--offline", "--quiet"], cwd=self.workspace, check=True)
-        command = [sys.executable, "-B", str(REPOSITORY / "src/release/inventory.py"), str(self.out)]
+        command = [sys.executable, "-B", str(REPOSITORY / "packaging/inventory.py"), str(self.out)]
         command += ["--target=x86_64-unknown-linux-gnu", "--packages=program"]
         done = subprocess.run(command, cwd=self.workspace, capture_output=True, text=True, check=False)
         self.assertEqual(self.out.exists(), done.returncode == 0)

@@ -1,4 +1,4 @@
-"""Tests of src/release/manual.py, on this clone's manual."""
+"""Tests of packaging/manual.py, on this clone's manual."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 class Manual(unittest.TestCase):
     def setUp(self) -> None:
         self.out = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        subprocess.run([sys.executable, "-B", REPOSITORY / "src/release/manual.py", REPOSITORY, self.out], check=True)
+        subprocess.run([sys.executable, "-B", REPOSITORY / "packaging/manual.py", REPOSITORY, self.out], check=True)
 
     def test_every_link_leads_to_a_copied_file(self) -> None:
         subprocess.run(["git", "init", "--quiet", self.out], check=True)

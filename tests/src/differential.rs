@@ -30,12 +30,13 @@ use clap::Parser;
 use regex::Regex;
 use serde::de::DeserializeOwned;
 
-use crate::{interrupt, tools};
 use cache::Cache;
 use case::{Case, Effect, Script};
 use difference::Difference;
 use kinds::Kind;
+use quorate_demo::tools;
 use quorate_env::answer;
+use quorate_lab::interrupt;
 use report::Report;
 use side::{Peer, Side};
 

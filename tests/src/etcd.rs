@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::authority::Authority;
-use crate::await_until::{await_true, await_until};
-use crate::port::free_port;
-use crate::process::Process;
-use crate::tools;
+use quorate_demo::tools;
+use quorate_lab::authority::Authority;
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::port::free_port;
+use quorate_lab::process::Process;
 
 /// Elections of a group on a busy machine included.
 const READY_DEADLINE: Duration = Duration::from_secs(60);

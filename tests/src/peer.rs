@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 pub use quorate_lab::programs::upstream as programs;
 
-use crate::await_until::await_until;
-use crate::cluster::Runtime;
-use crate::kubectl::Kubectl;
-use crate::lab;
-use crate::port::free_port;
-use crate::process::Process;
-use crate::tools;
+use quorate_demo::cluster::Runtime;
+use quorate_demo::kubectl::Kubectl;
+use quorate_demo::tools;
+use quorate_lab::await_until::await_until;
+use quorate_lab::lab;
+use quorate_lab::port::free_port;
+use quorate_lab::process::Process;
 
 /// kube-apiserver takes four seconds on an idle machine.
 const READY_DEADLINE: Duration = Duration::from_secs(120);

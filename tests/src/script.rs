@@ -8,11 +8,11 @@
 //! | `& NAME COMMAND` | starts a program in the background, with its output in `NAME.log`; it ends with the script at the latest |
 //! | `% NAME` | awaits that program's end |
 //! | `! namespace NAME` | creates the namespace and makes it the current one; it is deleted when the script ends |
-//! | `! kill each member` | [`Cluster::kill_each_member`](crate::cluster::Cluster::kill_each_member) |
+//! | `! kill each member` | [`Cluster::kill_each_member`](quorate_demo::cluster::Cluster::kill_each_member) |
 //! | `# TEXT` | a comment |
 //!
 //! Commands run in an empty folder, with an administrator's `KUBECONFIG` of their own. `$TESTS` is the folder `tests`, and
-//! `$PKI` the cluster's. Scripts of a federation have [directives of their own](crate::federation::directive).
+//! `$PKI` the cluster's. Scripts of a federation have [directives of their own](quorate_demo::federation::directive).
 
 pub mod pattern;
 pub mod shell;
@@ -21,7 +21,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
-use crate::tools::repository;
+use quorate_demo::tools::repository;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Action {

@@ -4,11 +4,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::tools::Tools;
 use quorate_env::answer;
-use quorate_tests::cluster::{Cluster, Runtime};
-use quorate_tests::interrupt;
-use quorate_tests::lab::Lab;
-use quorate_tests::tools::Tools;
+use quorate_lab::interrupt;
+use quorate_lab::lab::Lab;
 
 const DUAL_STACK: [&str; 2] =
     ["--cluster-cidr=10.244.0.0/16,fd00:10:244::/56", "--service-cidr=10.96.0.0/16,fd00:10:96::/112"];

@@ -71,7 +71,8 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-terminal", BTreeSet::from(["quorate-env"])),
         ("quorate-lab", BTreeSet::from(["quorate-env", "quorate-terminal"])),
         ("quorate-scenario", leaf.into_iter().chain(["quorate-lab", "quorate-terminal"]).collect()),
-        // It ships, and must link no server.
+        // These ship, and must link no server.
+        ("quorate-demo", BTreeSet::from(["quorate-env", "quorate-lab"])),
         ("quorate-chaos", BTreeSet::from(["quorate-scenario", "quorate-terminal"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),

@@ -7,12 +7,13 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, anyhow, ensure};
-use quorate_tests::cluster::{Cluster, Runtime};
-use quorate_tests::interrupt;
-use quorate_tests::lab::{Lab, leftovers};
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::scenario::Scenario;
+use quorate_demo::tools::Tools;
+use quorate_lab::interrupt;
+use quorate_lab::lab::{Lab, leftovers};
 use quorate_tests::runner::Runner;
-use quorate_tests::scenario::{self, Scenario};
-use quorate_tests::tools::Tools;
+use quorate_tests::scenario;
 
 /// How the names of the scenarios begin that can share the machine, beside those of manifests and volumes.
 const SHARING: [&str; 8] = [
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
 }
 
 fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
-    let mut all = scenario::steps(runtime);
+    let mut all = quorate_demo::scenario::steps(runtime);
     all.extend(scenario::manifests::scenarios(runtime));
     all.extend(scenario::volumes::scenarios(runtime));
     all.extend(scenario::workload_scripts::scenarios(runtime));

@@ -265,7 +265,7 @@ def main(quorate: str) -> None:
     directory = tempfile.mkdtemp(prefix="quorate-karmada-")
     print(f"the logs are in {directory}, which stays after a failure", file=sys.stderr)
     os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))
-    os.environ["PATH"] = f"{Path(quorate).resolve().parent}:{TESTS}/federation/bin:{os.environ['PATH']}"
+    os.environ["PATH"] = f"{Path(quorate).resolve().parent}:{TESTS}/federation/bin:{TESTS}/../demo/bin:{os.environ['PATH']}"
     os.environ.update(HOME=directory, KUBECONFIG=f"{directory}/hub.kc")
     os.chdir(directory)
     run("ip", "link", "set", "lo", "up")

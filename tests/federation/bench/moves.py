@@ -80,7 +80,7 @@ def autoscaled_drain(rate: int) -> None:
     run("kubectl", "create", "namespace", "shop")
     run("on", "client", "create", "namespace", "shop")
     run("quorate", "federation", "place", "shop", "--divide=a=2,b=1")
-    run("kubectl", "-n", "shop", "apply", "-f", f"{os.environ['TESTS']}/federation/web.yaml")
+    run("kubectl", "-n", "shop", "apply", "-f", f"{os.environ['TESTS']}/../demo/web.yaml")
     run("quorate", "federation", "export", "shop/web")
     run("kubectl", "-n", "shop", "autoscale", "deployment/web", "--min=2", f"--max={REPLICAS}", "--memory=1Ki")
     pods = Census(PODS, "a", "b")

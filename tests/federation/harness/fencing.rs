@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate_tests::await_until::{await_true, await_until};
-use quorate_tests::cluster::Runtime;
-use quorate_tests::federation::{API_PORT, Federation, HUB};
-use quorate_tests::process::Process;
+use quorate_demo::cluster::Runtime;
+use quorate_demo::federation::{API_PORT, Federation, HUB};
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 const DEADLINE: Duration = Duration::from_secs(150);
 /// The lab's own address on the bridge, which no cut affects.

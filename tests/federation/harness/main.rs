@@ -20,13 +20,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use quorate_demo::federation::Federation;
+use quorate_demo::tools::{Client, Tools, repository};
 use quorate_env::answer;
-use quorate_tests::federation::Federation;
-use quorate_tests::interrupt;
-use quorate_tests::process::run;
+use quorate_lab::interrupt;
+use quorate_lab::process::run;
 use quorate_tests::runner::Runner;
 use quorate_tests::script::{Script, shell};
-use quorate_tests::tools::{Client, Tools, repository};
 
 /// The folders beside the short forms, each selected by a flag of its name.
 const TIERS: [&str; 3] = ["long", "peers", "bench"];

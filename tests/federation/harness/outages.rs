@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use quorate_tests::await_until::await_true;
-use quorate_tests::federation::{Federation, HUB};
-use quorate_tests::interrupt;
+use quorate_demo::federation::{Federation, HUB};
+use quorate_lab::await_until::await_true;
+use quorate_lab::interrupt;
 
 const DEADLINE: Duration = Duration::from_secs(150);
 const UP: Duration = Duration::from_secs(3);

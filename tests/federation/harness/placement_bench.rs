@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use quorate_demo::federation::{API_PORT, Federation};
+use quorate_demo::kubectl::Kubectl;
+use quorate_demo::tools::repository;
 use quorate_env::answer;
-use quorate_tests::await_until::{await_true, await_until};
-use quorate_tests::federation::{API_PORT, Federation};
-use quorate_tests::kubectl::Kubectl;
-use quorate_tests::process::Process;
-use quorate_tests::tools::repository;
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const HEALINGS: usize = 5;
@@ -55,7 +55,7 @@ pub(crate) fn bad_image(federation: &mut Federation) -> Result<()> {
     for directive in ["hub", "clusters a b c containers", "join a b c"] {
         federation.direct(directive)?;
     }
-    federation.sh("cp \"$TESTS/federation/web.yaml\" .")?;
+    federation.sh("cp \"$TESTS/../demo/web.yaml\" .")?;
     measure(federation, "rollout.py", &[5])
 }
 

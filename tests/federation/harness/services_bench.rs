@@ -4,11 +4,11 @@
 use std::process::Command;
 
 use anyhow::Result;
+use quorate_demo::federation::Federation;
+use quorate_demo::federation_demo::Line::{self, Await, Lab, Load, Run};
+use quorate_demo::federation_demo::perform;
 use quorate_env::answer;
-use quorate_tests::federation::Federation;
-use quorate_tests::federation_demo::Line::{self, Await, Lab, Load, Run};
-use quorate_tests::federation_demo::perform;
-use quorate_tests::process::Process;
+use quorate_lab::process::Process;
 
 const ROUNDS: usize = 5;
 
@@ -18,7 +18,7 @@ const SETUP: &[Line] = &[
     Lab("join eu us asia"),
     Run("kubectl create namespace shop && on asia create namespace shop"),
     Run("quorate federation place shop --divide eu=1,us=1 --failover-after 1h"),
-    Run("kubectl -n shop apply -f \"$TESTS/federation/web.yaml\" && quorate federation export shop/web"),
+    Run("kubectl -n shop apply -f \"$TESTS/../demo/web.yaml\" && quorate federation export shop/web"),
     Load(200),
 ];
 const BOTH_SERVE: &[Line] = &[Run("load mark step"), Await("load settled load.log step 400 | grep 'by eu us'")];

@@ -1,10 +1,10 @@
 //! The throughput of encrypted traffic between two nodes, beside `wireguard-go` between the same two.
 
 use anyhow::{Result, bail};
+use quorate_demo::federation::Federation;
+use quorate_demo::federation_demo::Line::{self, Await, Lab};
+use quorate_demo::federation_demo::perform;
 use quorate_env::answer;
-use quorate_tests::federation::Federation;
-use quorate_tests::federation_demo::Line::{self, Await, Lab};
-use quorate_tests::federation_demo::perform;
 
 const SETUP: &[Line] = &[
     Lab("clusters a containers -- --encrypt-pod-traffic"),

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use ring::digest;
 
 use super::case::{Case, Effect, Script};
-use crate::tools;
+use quorate_demo::tools;
 
 /// Seeds that change leave entries behind; a file with more than this many is begun again.
 const MAX_ENTRIES: usize = 50_000;

@@ -11,8 +11,8 @@ use super::cache::{self, Cache};
 use super::case::{Case, Effect, Script};
 use super::exchange::{Chosen, Clients, refusal};
 use super::normal;
-use crate::interrupt;
 use crate::peer::{self, Server};
+use quorate_lab::interrupt;
 
 /// The webhooks of the seeds lead nowhere, and the peer would go on calling them for a while after they are deleted.
 pub(super) const PLUGINS_OFF: [&str; 2] = ["MutatingAdmissionWebhook", "ValidatingAdmissionWebhook"];

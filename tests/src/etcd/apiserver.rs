@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::group::leader;
 use super::{Etcd, Program};
-use crate::await_until::{await_true, await_until};
-use crate::kubectl::{Kubectl, text};
 use crate::peer::Server;
-use crate::process::Process;
+use quorate_demo::kubectl::{Kubectl, text};
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const CONFIG_MAPS: usize = 20;

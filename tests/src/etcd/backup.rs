@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{Etcd, Program};
-use crate::process::run;
-use crate::tools;
+use quorate_demo::tools;
+use quorate_lab::process::run;
 
 pub(super) fn saved_and_restored(programs: &Path, directory: &Path) -> Result<()> {
     let one = Etcd::start(Program::Quorate, programs, &directory.join("one"), 1)?;

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use super::group::leader;
 use super::{Entrance, Etcd, Program};
-use crate::await_until::{await_true, await_until};
-use crate::process::Process;
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 /// Of an election on a busy machine, too.
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::backup::saved_and_restored;
 use super::{Etcd, Place, Program};
-use crate::await_until::{await_true, await_until};
-use crate::port::free_port;
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::port::free_port;
 
 /// A write after the leader's death, on a busy machine.
 const FAILOVER_DEADLINE: Duration = Duration::from_secs(30);

@@ -6,8 +6,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::Entrance;
-use crate::process::run;
-use crate::tools::repository;
+use quorate_demo::tools::repository;
+use quorate_lab::process::run;
 
 /// The folder that `tests/clients/prepare` tells of.
 pub fn clients() -> Result<PathBuf> {

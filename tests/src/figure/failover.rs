@@ -15,13 +15,13 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::report;
-use crate::await_until::await_true;
-use crate::cluster::{self, Cluster};
-use crate::interrupt;
-use crate::lab::Lab;
-use crate::process::Process;
-use crate::scenario::failover::client;
-use crate::tools::Tools;
+use quorate_demo::cluster::{self, Cluster};
+use quorate_demo::scenario::failover::client;
+use quorate_demo::tools::Tools;
+use quorate_lab::await_until::await_true;
+use quorate_lab::interrupt;
+use quorate_lab::lab::Lab;
+use quorate_lab::process::Process;
 
 const MEMBERS: usize = 3;
 /// Between two writes of one writer.

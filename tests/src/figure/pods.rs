@@ -9,13 +9,13 @@ use kube::api::{Api, DeleteParams, ListParams, PostParams, WatchEvent, WatchPara
 use serde_json::{Value, json};
 
 use super::report;
-use crate::await_until::await_true;
-use crate::cluster::{Cluster, Runtime};
-use crate::interrupt;
-use crate::kubectl::Kubectl;
-use crate::lab::Lab;
-use crate::scenario::failover::client;
-use crate::tools::Tools;
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::kubectl::Kubectl;
+use quorate_demo::scenario::failover::client;
+use quorate_demo::tools::Tools;
+use quorate_lab::await_until::await_true;
+use quorate_lab::interrupt;
+use quorate_lab::lab::Lab;
 
 /// A pod that is not Running by then is an error, not a figure.
 const RUNNING_DEADLINE: Duration = Duration::from_secs(30);

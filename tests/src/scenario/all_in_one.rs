@@ -10,12 +10,12 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::workload::{self, PODS_DEADLINE, await_running};
-use crate::await_until::{await_true, await_until};
-use crate::cluster::{Cluster, is_ready, path_text};
-use crate::kubectl::{Kubectl, text};
-use crate::lab::{self, cgroups, leftovers};
-use crate::process::{Process, run};
+use quorate_demo::cluster::{Cluster, is_ready, path_text};
+use quorate_demo::kubectl::{Kubectl, text};
+use quorate_demo::scenario::workload::{self, PODS_DEADLINE, await_running};
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::lab::{self, cgroups, leftovers};
+use quorate_lab::process::{Process, run};
 
 /// Far behind the nodes of the cluster that the lab is shared with.
 const FIRST_PLACE: usize = 20;

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::workload::{PODS_DEADLINE, create, state};
-use crate::await_until::{await_true, await_until};
-use crate::backoff::await_with_backoff;
-use crate::cluster::Cluster;
-use crate::kubectl::{Kubectl, text};
-use crate::process::Process;
+use quorate_demo::backoff::await_with_backoff;
+use quorate_demo::cluster::Cluster;
+use quorate_demo::kubectl::{Kubectl, text};
+use quorate_demo::scenario::workload::{PODS_DEADLINE, create, state};
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 /// The first restart is at once, the second one ten seconds after the end before it.
 const BACK_OFF: Duration = Duration::from_secs(10);

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 
-use super::failover::{client, judge, restart_stopped, runtime, under_load};
-use crate::cluster::Cluster;
+use quorate_demo::cluster::Cluster;
+use quorate_demo::scenario::failover::{client, judge, restart_stopped, runtime, under_load};
 
 pub(crate) fn stop_leader(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;

@@ -6,13 +6,13 @@ use std::net::{Ipv4Addr, TcpStream};
 
 use anyhow::{Context, Result, ensure};
 
-use super::Scenario;
-use super::workload::{PODS_DEADLINE, await_running, probe_on};
-use crate::await_until::{await_true, await_until};
-use crate::cluster::{Cluster, Runtime};
-use crate::kubectl::text;
-use crate::process::Process;
-use crate::tools;
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::kubectl::text;
+use quorate_demo::scenario::Scenario;
+use quorate_demo::scenario::workload::{PODS_DEADLINE, await_running, probe_on};
+use quorate_demo::tools;
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 /// One scenario per manifest; those that look into containers need real ones.
 pub fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
@@ -165,7 +165,7 @@ fn init_containers(cluster: &mut Cluster) -> Result<()> {
     create(cluster, "init-containers.yaml")?;
     let pod = await_until("the pod to run after its init containers", PODS_DEADLINE, || {
         let pod = cluster.kubectl.get(&["pod", "nginx-init"])?;
-        Ok((super::workload::state(&pod) == "Running, Ready").then_some(pod))
+        Ok((quorate_demo::scenario::workload::state(&pod) == "Running, Ready").then_some(pod))
     })?;
     let ended =
         |index: usize| text(&pod, &format!("/status/initContainerStatuses/{index}/state/terminated/reason")).to_owned();

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::await_until::{await_true, await_until};
-use crate::cluster::{Cluster, Member};
+use quorate_demo::cluster::{Cluster, Member};
+use quorate_lab::await_until::{await_true, await_until};
 
 /// To catch up, or to be told, on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);

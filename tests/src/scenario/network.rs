@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use super::Scenario;
-use crate::cluster::Cluster;
 use crate::script::{Script, shell};
+use quorate_demo::cluster::Cluster;
+use quorate_demo::scenario::Scenario;
 
 pub const SCENARIOS: [(&str, Scenario); 3] = [
     ("network: network-policy.yaml, first packets and DNS", |cluster| play(cluster, "policy")),

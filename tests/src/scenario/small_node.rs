@@ -4,8 +4,8 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 
 use anyhow::{Context, Result};
 
-use crate::cluster::{Cluster, Member, path_text};
 use crate::script::{Script, shell};
+use quorate_demo::cluster::{Cluster, Member, path_text};
 
 /// Far behind the nodes of the other scenarios.
 const PLACE: usize = 30;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::await_until::await_true;
-use crate::cluster::{Cluster, is_ready, path_text};
-use crate::kubectl::Kubectl;
-use crate::process::Process;
-use crate::tools;
+use quorate_demo::cluster::{Cluster, is_ready, path_text};
+use quorate_demo::kubectl::Kubectl;
+use quorate_demo::tools;
+use quorate_lab::await_until::await_true;
+use quorate_lab::process::Process;
 
 const NOBODY: u32 = 65534;
 const READY_DEADLINE: Duration = Duration::from_secs(60);

@@ -8,14 +8,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::Scenario;
-use crate::cluster::{Cluster, Runtime};
 use crate::etcd::python;
-use crate::lab::Lab;
-use crate::process::Process;
 use crate::script::Script;
 use crate::script::shell::{Stage, play_on};
-use crate::tools::repository;
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::scenario::Scenario;
+use quorate_demo::tools::repository;
+use quorate_lab::lab::Lab;
+use quorate_lab::process::Process;
 
 /// Scenarios whose name contains this need [`python::clients`], which must be fetched before a lab is entered.
 pub const NEEDS_PYTHON: &str = "volumes: CSI";

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use super::Scenario;
-use crate::cluster::{Cluster, Runtime};
 use crate::script::{Script, shell};
-use crate::tools::Client;
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::scenario::Scenario;
+use quorate_demo::tools::Client;
 
 /// The slow ones run only with the argument `--long`.
 pub fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {

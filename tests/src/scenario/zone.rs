@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::failover::{judge, restart_stopped, runtime, under_load};
-use super::workload::{await_running, create, state};
-use crate::await_until::await_true;
-use crate::cluster::Cluster;
-use crate::kubectl::text;
-use crate::lab::Lab;
-use crate::process::{Process, run_words};
+use quorate_demo::cluster::Cluster;
+use quorate_demo::kubectl::text;
+use quorate_demo::scenario::failover::{judge, restart_stopped, runtime, under_load};
+use quorate_demo::scenario::workload::{await_running, create, state};
+use quorate_lab::await_until::await_true;
+use quorate_lab::lab::Lab;
+use quorate_lab::process::{Process, run_words};
 
 const REPLICAS: usize = 4;
 /// A node's silence is believed after 40 s; then its pods go, and others come.

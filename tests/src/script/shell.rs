@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{Action, Script, Step, pattern};
-use crate::await_until::await_until;
-use crate::backoff::await_with_backoff;
-use crate::cluster::Cluster;
-use crate::interrupt;
-use crate::process::Process;
-use crate::tools::repository;
+use quorate_demo::backoff::await_with_backoff;
+use quorate_demo::cluster::Cluster;
+use quorate_demo::federation::Federation;
+use quorate_demo::tools::repository;
+use quorate_lab::await_until::await_until;
+use quorate_lab::interrupt;
+use quorate_lab::process::Process;
 
 /// For one step. Clients back off for up to a minute after repeated losses of their server.
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
@@ -24,6 +25,16 @@ pub trait Stage {
     fn prepare(&self, command: &mut Command, directory: &Path);
     /// Carries out a `!` line.
     fn direct(&mut self, directive: &str) -> Result<()>;
+}
+
+impl Stage for Federation {
+    fn prepare(&self, command: &mut Command, directory: &Path) {
+        Self::prepare(self, command, directory);
+    }
+
+    fn direct(&mut self, directive: &str) -> Result<()> {
+        Self::direct(self, directive)
+    }
 }
 
 impl Stage for Cluster {

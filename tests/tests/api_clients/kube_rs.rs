@@ -15,8 +15,8 @@ use kube::api::{
 use kube::runtime::wait::{await_condition, conditions};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Discovery, ResourceExt};
-use quorate_tests::cluster::Cluster;
-use quorate_tests::scenario::failover::client;
+use quorate_demo::cluster::Cluster;
+use quorate_demo::scenario::failover::client;
 use serde_json::{from_value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -109,7 +109,7 @@ async fn streams(pods: &Api<Pod>) -> Result<()> {
     let spec = json!({"terminationGracePeriodSeconds": 1, "containers": [container]});
     let pod =
         pods.create(&PostParams::default(), &from_value(json!({"metadata": {"name": "web"}, "spec": spec}))?).await?;
-    await_condition(pods.clone(), "web", |pod: Option<&Pod>| quorate_tests::cluster::is_ready(&json!(pod))).await?;
+    await_condition(pods.clone(), "web", |pod: Option<&Pod>| quorate_demo::cluster::is_ready(&json!(pod))).await?;
     same(pods.logs("web", &LogParams { limit_bytes: Some(6), ..LogParams::default() }).await?, "begun\n")?;
 
     let with_input = AttachParams::default().stdin(true).stderr(false);

@@ -12,14 +12,15 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use quorate_tests::cluster::{Cluster, Runtime};
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::scenario::Scenario;
+use quorate_demo::tools::{Client, Tools};
+use quorate_lab::interrupt;
+use quorate_lab::lab::{Lab, leftovers};
 use quorate_tests::etcd::python;
-use quorate_tests::lab::{Lab, leftovers};
+use quorate_tests::peer;
 use quorate_tests::runner::Runner;
-use quorate_tests::scenario::Scenario;
 use quorate_tests::script::{Script, shell};
-use quorate_tests::tools::{Client, Tools};
-use quorate_tests::{interrupt, peer};
 
 /// A number of members, and its part of a test's name.
 type Size = (usize, &'static str);
@@ -153,14 +154,14 @@ fn compiled() -> Vec<Suite> {
 }
 
 fn addons() -> Result<PathBuf> {
-    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/peers/addons/build"));
-    Ok(quorate_tests::process::run(build)?.trim().into())
+    let build = std::process::Command::new(quorate_demo::tools::repository().join("tests/peers/addons/build"));
+    Ok(quorate_lab::process::run(build)?.trim().into())
 }
 
 /// The folder that this script below `tests/peers` fills and prints.
 fn built(script: &str) -> Result<Vec<PathBuf>> {
-    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/peers").join(script));
-    Ok(vec![quorate_tests::process::run(build)?.trim().into()])
+    let build = std::process::Command::new(quorate_demo::tools::repository().join("tests/peers").join(script));
+    Ok(vec![quorate_lab::process::run(build)?.trim().into()])
 }
 
 fn operators() -> Result<Vec<PathBuf>> {

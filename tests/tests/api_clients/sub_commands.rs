@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use quorate_tests::process::run;
+use quorate_lab::process::run;
 use quorate_tests::script::Script;
 
 /// These, and all below them, never speak to a server.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_api::codec::protobuf::{Reader, WireValue};
-use quorate_tests::await_until::await_until;
+use quorate_lab::await_until::await_until;
 use serde_json::{Value, json};
 
 use crate::encodings::seen;
@@ -67,7 +67,7 @@ pub(crate) fn openapi(pair: &Pair) -> Result<()> {
 /// It leaves its definition, so it comes last.
 pub(crate) fn custom(pair: &Pair) -> Result<()> {
     const V3: &str = "/openapi/v3/apis/my-shop.test/v1";
-    let definition = quorate_tests::tools::repository().join("tests/peers/operators/published.yaml");
+    let definition = quorate_demo::tools::repository().join("tests/peers/operators/published.yaml");
     none(&pair.compare("published", |side| {
         side.kubectl.run(&["create", "-f", &definition.to_string_lossy()])?;
         let [v2, mut v3] = await_until("the documents", Duration::from_secs(60), || {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_api::codec::{FieldValidation, canonicalize, cbor, json, protobuf, yaml};
 use quorate_api::name::Gvk;
 use quorate_api::schema;
-use quorate_tests::tools;
+use quorate_demo::tools;
 use serde_json::Value;
 
 use crate::pair::{byte_difference, differences, none};

@@ -9,7 +9,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use quorate_api::quote::clip;
-use quorate_tests::kubectl::Kubectl;
+use quorate_demo::kubectl::Kubectl;
 use quorate_tests::peer::{self, Server};
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -52,7 +52,7 @@ impl Pair {
         let theirs = Server::kube_apiserver_with(&programs, &directory.join("kube-apiserver"), gate)?;
         let alone = ["--without", "scheduler,controllers,dns,metrics", "--legacy-apis", "false", "--pod-groups=false"];
         let ours =
-            Server::quorate_from(&quorate_tests::tools::quorate_binary()?, &directory.join("quorate"), None, &alone)?;
+            Server::quorate_from(&quorate_demo::tools::quorate_binary()?, &directory.join("quorate"), None, &alone)?;
         Ok(Self { theirs: side(theirs)?, ours: side(ours)? })
     }
 

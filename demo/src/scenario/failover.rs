@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 
-use crate::await_until::{await_true, await_until};
 use crate::cluster::Cluster;
 use crate::history::{History, Recorder};
 use crate::kubectl::text;
-use crate::process::Process;
 use quorate_env::answer;
+use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::Process;
 
 /// A new leader must have served within this.
 const SERVE_AGAIN: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ fn lists_the_living(cluster: &Cluster, dead: usize) -> Result<()> {
 }
 
 /// No promise was broken, and writes went on soon enough.
-pub(super) fn judge(history: &History, fault: &Range<Duration>) -> Result<()> {
+pub fn judge(history: &History, fault: &Range<Duration>) -> Result<()> {
     let violations = history.violations();
     ensure!(violations.is_empty(), "broken promises:\n{}", violations.join("\n"));
     let gap = history.gap_around(fault);
@@ -59,7 +59,7 @@ pub(super) fn judge(history: &History, fault: &Range<Duration>) -> Result<()> {
 }
 
 /// Writes and watches through the other members while `end` ends the leader; also returns when it did.
-pub(super) async fn under_load(
+pub async fn under_load(
     cluster: &mut Cluster,
     leader: usize,
     run: &str,
@@ -94,7 +94,7 @@ fn await_writes(recorder: &Recorder, count: usize) -> Result<()> {
     })
 }
 
-pub(crate) fn restart_stopped(cluster: &mut Cluster) -> Result<()> {
+pub fn restart_stopped(cluster: &mut Cluster) -> Result<()> {
     let killed = (0..cluster.members.len()).find(|index| !cluster.members[*index].process.is_running());
     let killed = killed.context("every member runs")?;
     cluster.restart_member(killed)?;
@@ -123,7 +123,7 @@ fn sorted(items: &[serde_json::Value]) -> Vec<String> {
     objects.into_iter().map(|(_uid, object)| object).collect()
 }
 
-pub(super) fn runtime() -> Result<tokio::runtime::Runtime> {
+pub fn runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
 }
 

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use super::workload::{await_running, probe_on};
 use crate::cluster::Cluster;
 use crate::kubectl::text;
-use crate::process::run_words;
+use quorate_lab::process::run_words;
 
 pub(crate) fn fetch_by_name(cluster: &mut Cluster) -> Result<()> {
     cluster.kubectl.run(&["expose", "deployment", "nginx-deployment", "--name", "web", "--port", "80"])?;

@@ -53,7 +53,7 @@ impl Federation {
                 let name = self.resolve(name)?;
                 self.shut_down(&name).and_then(|()| self.start(&name))
             }
-            _ => bail!("unknown directive {directive:?}; tests/src/federation/directive.rs lists them"),
+            _ => bail!("unknown directive {directive:?}; demo/src/federation/directive.rs lists them"),
         }
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 
-use crate::await_until::await_until;
 use crate::backoff::await_with_backoff;
 use crate::kubectl::{Kubectl, text};
-use crate::lab::{self, Lab};
-use crate::port::free_port;
-use crate::process::{Process, run};
 use crate::tools::Tools;
+use quorate_lab::await_until::await_until;
+use quorate_lab::lab::{self, Lab};
+use quorate_lab::port::free_port;
+use quorate_lab::process::{Process, run};
 
 /// From the start of the processes to an answer from the API.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
@@ -153,7 +153,7 @@ impl Cluster {
     }
 
     /// Starts one that was added by `quorate member add`; who ends it is its caller.
-    pub(crate) fn join_member(&self, index: usize, address: &str, more: &[&str]) -> Result<Member> {
+    pub fn join_member(&self, index: usize, address: &str, more: &[&str]) -> Result<Member> {
         let (name, address) = (member_name(index), address.to_owned());
         let all: Vec<String> = self.members.iter().map(|member| &member.address).chain([&address]).cloned().collect();
         let process = self.spawn_member(&name, &address, &all, &[&["--join"], more].concat())?;
@@ -185,7 +185,7 @@ impl Cluster {
     }
 
     /// A kubectl that speaks to one member only.
-    pub(crate) fn kubectl_of(&self, member: &Member) -> Result<Kubectl> {
+    pub fn kubectl_of(&self, member: &Member) -> Result<Kubectl> {
         let kubeconfig = self.lab.dir.join(format!("kubeconfig-{}", member.name));
         self.write_kubeconfig(&format!("https://{}", member.api()), &kubeconfig)?;
         Ok(Kubectl { kubeconfig, ..self.kubectl.clone() })
@@ -251,7 +251,7 @@ impl Cluster {
         Ok(NodeProcess { name, address: address.to_string(), process })
     }
 
-    pub(crate) fn await_nodes_ready(&mut self) -> Result<()> {
+    pub fn await_nodes_ready(&mut self) -> Result<()> {
         let wanted = self.nodes.len();
         let kubectl = self.kubectl.clone();
         let outcome = await_with_backoff("all nodes Ready", NODE_DEADLINE, || {
@@ -275,7 +275,7 @@ impl Cluster {
     }
 
     /// Starts a member again on its old directory.
-    pub(crate) fn restart_member(&mut self, index: usize) -> Result<()> {
+    pub fn restart_member(&mut self, index: usize) -> Result<()> {
         let addresses: Vec<String> = self.members.iter().map(|member| member.address.clone()).collect();
         let process = self.spawn_member(&self.members[index].name, &self.members[index].address, &addresses, &[])?;
         self.members[index].process = process;
@@ -324,7 +324,7 @@ fn member_name(index: usize) -> String {
     ["a", "b", "c", "d", "e"].get(index).map_or_else(|| format!("m{index}"), |name| (*name).to_owned())
 }
 
-pub(crate) fn path_text(path: &Path) -> Result<&str> {
+pub fn path_text(path: &Path) -> Result<&str> {
     path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))
 }
 

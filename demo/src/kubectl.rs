@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::process::run;
+use quorate_lab::process::run;
 
 #[derive(Debug, Clone)]
 pub struct Kubectl {
@@ -38,7 +38,7 @@ impl Kubectl {
     }
 
     /// The exit code, standard output and standard error of a command that may fail.
-    pub(crate) fn try_run(&self, words: &[&str]) -> Result<(Option<i32>, String, String)> {
+    pub fn try_run(&self, words: &[&str]) -> Result<(Option<i32>, String, String)> {
         let output = self.command(words).output().context("kubectl")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok((output.status.code(), text(&output.stdout), text(&output.stderr)))

@@ -204,8 +204,8 @@ mod tests {
 
     #[test]
     fn the_units_wait_longer_than_the_steps_may_take() {
-        let server = (include_str!("../../docs/systemd/quorate.service"), DRAIN * 3 + HAND_OVER * 2 + CLOSE * 3);
-        let node = (include_str!("../../docs/systemd/quorate-node.service"), node(SHUTDOWN_GRACE) + CLOSE);
+        let server = (include_str!("../../../docs/systemd/quorate.service"), DRAIN * 3 + HAND_OVER * 2 + CLOSE * 3);
+        let node = (include_str!("../../../docs/systemd/quorate-node.service"), node(SHUTDOWN_GRACE) + CLOSE);
         for (unit, steps) in [server, node] {
             let line = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).unwrap();
             let patience = Duration::from_secs(line.parse().unwrap());

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::workload::{await_running, state};
-use crate::await_until::await_until;
 use crate::cluster::Cluster;
 use crate::kubectl::text;
+use quorate_lab::await_until::await_until;
 
 const DRAIN_DEADLINE: Duration = Duration::from_secs(90);
 

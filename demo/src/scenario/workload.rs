@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use crate::await_until::await_until;
 use crate::backoff::await_with_backoff;
 use crate::cluster::{Cluster, Runtime};
 use crate::kubectl::{Kubectl, text};
 use crate::tools;
+use quorate_lab::await_until::await_until;
 
-pub(crate) const PODS_DEADLINE: Duration = Duration::from_secs(60);
+pub const PODS_DEADLINE: Duration = Duration::from_secs(60);
 
 pub fn deploy(cluster: &mut Cluster) -> Result<()> {
     let manifest = tools::repository().join("examples/deployment-extensions-v1beta1.yaml");
@@ -84,7 +84,7 @@ pub fn state(pod: &Value) -> String {
 }
 
 /// Runs `words` in a pod of the probe image on `node` and returns what it printed, once it has succeeded.
-pub(crate) fn probe_on(cluster: &Cluster, name: &str, node: &str, words: &[&str]) -> Result<String> {
+pub fn probe_on(cluster: &Cluster, name: &str, node: &str, words: &[&str]) -> Result<String> {
     ensure!(cluster.runtime == Runtime::Containerd, "probes need real containers");
     probe(&cluster.kubectl, &cluster.lab.dir, name, node, words)
 }

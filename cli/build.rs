@@ -13,13 +13,13 @@ const SOURCES: [&str; 14] = [
     ":!Makefile",
     ":!bench",
     ":!chaos",
+    ":!demo",
     ":!docs",
     ":!examples",
     ":!images",
+    ":!packaging",
     ":!tests",
     ":!*/tests/*",
-    ":!src/package",
-    ":!src/release",
 ];
 
 fn main() {

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::Result;
 
 use self::Line::{Await, Lab, Load, Report, Run, Show};
-use crate::await_until::await_until;
 use crate::federation::Federation;
-use crate::process::Process;
 use crate::tools::repository;
 use quorate_env::answer;
+use quorate_lab::await_until::await_until;
+use quorate_lab::process::Process;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -44,7 +44,7 @@ pub const STEPS: &[(&str, &[Line])] = &[
     (
         "an application divided over two, and exported",
         &[
-            Run("cp \"$TESTS/federation/web.yaml\" ."),
+            Run("cp \"$DEMO/web.yaml\" ."),
             Show("kubectl create namespace shop"),
             Show("quorate federation place shop --divide eu=1,us=1 --failover-after 10s"),
             Show("kubectl -n shop apply -f web.yaml"),
@@ -68,7 +68,7 @@ pub const STEPS: &[(&str, &[Line])] = &[
     (
         "a bad release stopped in the first stage, and rolled back",
         &[
-            Run("cp \"$TESTS/federation/stages.yaml\" ."),
+            Run("cp \"$DEMO/stages.yaml\" ."),
             Show("kubectl -n shop patch placement shop --type merge --patch-file stages.yaml"),
             Await("kubectl -n shop wait placement/shop --for=condition=RolledOut"),
             Show(
@@ -132,7 +132,7 @@ pub fn perform(lines: &[Line], federation: &mut Federation, load: &mut Option<Pr
             Load(rate) => {
                 let mut command = Command::new("nsenter");
                 command.arg(format!("--net={}", federation.machine("asia")?.namespace.display()));
-                command.arg(repository().join("tests/federation/bin/load"));
+                command.arg(repository().join("demo/bin/load"));
                 command.args(["run", "web.shop.svc.clusterset.local", &rate.to_string(), "1"]);
                 *load = Some(Process::spawn("load", &federation.directory, command)?);
             }

@@ -7,7 +7,7 @@ use anyhow::Result;
 pub use quorate_lab::programs::{cache_dir, on_path, quorate_binary, repository};
 
 use crate::cluster::path_text;
-use crate::process::run;
+use quorate_lab::process::run;
 
 /// The demo uses only common commands, so it accepts an older kubectl than the tests do.
 const OLDEST_DEMO_KUBECTL_MINOR: u32 = 32;

@@ -5,12 +5,13 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, bail};
+use quorate_demo::cluster::{Cluster, Runtime};
+use quorate_demo::federation::Federation;
+use quorate_demo::tools::Tools;
+use quorate_demo::{federation_demo, scenario};
 use quorate_env::answer;
-use quorate_tests::cluster::{Cluster, Runtime};
-use quorate_tests::federation::Federation;
-use quorate_tests::lab::{Lab, leftovers};
-use quorate_tests::tools::Tools;
-use quorate_tests::{federation_demo, interrupt, scenario};
+use quorate_lab::interrupt;
+use quorate_lab::lab::{Lab, leftovers};
 
 const MEMBERS: usize = 3;
 const NODES: usize = 2;

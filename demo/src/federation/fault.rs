@@ -5,10 +5,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::{Federation, HUB, READY_DEADLINE, Role};
-use crate::await_until::await_until;
 use crate::kubectl::text;
-use crate::lab::Lab;
-use crate::process::{Process, run_words};
+use quorate_lab::await_until::await_until;
+use quorate_lab::lab::Lab;
+use quorate_lab::process::{Process, run_words};
 
 const TABLE: &str = "table bridge federation { set cut { type ifname . ifname; }; \
     chain forward { type filter hook forward priority 0; ether type ip iifname . oifname @cut drop; }; }";

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::await_until::await_until;
+use quorate_lab::await_until::await_until;
 
 /// Short enough to see a state that lasts for a second.
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// As [`await_until`], with pauses that grow while it waits.
-pub(crate) fn await_with_backoff<T>(
+pub fn await_with_backoff<T>(
     what: &str,
     deadline: Duration,
     mut probe: impl FnMut() -> Result<Option<T>>,

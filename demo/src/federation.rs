@@ -20,10 +20,9 @@ use anyhow::{Context, Result, anyhow, ensure};
 use crate::backoff::await_with_backoff;
 use crate::cluster::{Runtime, is_ready, path_text};
 use crate::kubectl::Kubectl;
-use crate::lab::{self, Lab, leftovers};
-use crate::process::{Process, run};
-use crate::script::shell::Stage;
 use crate::tools::{Tools, repository};
+use quorate_lab::lab::{self, Lab, leftovers};
+use quorate_lab::process::{Process, run};
 
 /// The name of the hub, or of the balancer in front of its members.
 pub const HUB: &str = "hub";
@@ -195,6 +194,7 @@ impl Federation {
         let mut command = Command::new("bash");
         command.args(["-euo", "pipefail", "-c", text]).current_dir(&self.directory).env_clear();
         command.env("PATH", path).env("HOME", &self.directory).env("TESTS", repository().join("tests"));
+        command.env("DEMO", repository().join("demo"));
         self.prepare(&mut command, &self.directory);
         run(command)
     }
@@ -203,7 +203,7 @@ impl Federation {
     pub fn programs(&self) -> Vec<PathBuf> {
         let folders = [&self.tools.quorate, &self.tools.kubectl].map(|program| program.parent());
         let folders = folders.into_iter().flatten().filter(|folder| folder.is_dir()).map(Path::to_owned);
-        folders.chain([repository().join("tests/federation/bin")]).collect()
+        folders.chain(["demo/bin", "tests/federation/bin"].map(|folder| repository().join(folder))).collect()
     }
 
     /// The end of each process's log, for a failure's message.
@@ -288,15 +288,10 @@ impl Federation {
         });
         ready.and_then(|ready| ready).with_context(|| process.log_tail())
     }
-}
 
-impl Stage for Federation {
-    fn prepare(&self, command: &mut Command, directory: &Path) {
+    /// Points a command at the hub.
+    pub fn prepare(&self, command: &mut Command, directory: &Path) {
         command.env("KUBECONFIG", self.kubeconfig(HUB)).env("KUBECACHEDIR", directory.join("cache"));
-    }
-
-    fn direct(&mut self, directive: &str) -> Result<()> {
-        Self::direct(self, directive)
     }
 }
 

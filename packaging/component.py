@@ -44,5 +44,5 @@ def read(file: Path, owner: str, pattern: str = r"\S.*") -> str:
     content = file.read_text(encoding="utf-8", errors="replace") if file.is_file() else ""
     found = re.search(pattern, content, re.DOTALL)
     if not found:
-        raise Incomplete(f"{owner}: expected a licence text or version in {file}; restore it, or correct src/release/")
+        raise Incomplete(f"{owner}: expected a licence text or version in {file}; restore it, or correct packaging/")
     return found[0].rstrip()

@@ -138,7 +138,7 @@ def substitute_texts(crate: Crate, crates: Mapping[str, Crate]) -> list[Text]:
     if licence is None or licence not in crate.licence.split(" OR "):
         raise Incomplete(
             f"the crate {crate.name} {crate.version} ({crate.licence or 'no licence'}) has no licence text; "
-            "read its terms, and list it in WITHOUT_FILE of src/release/crates.py"
+            "read its terms, and list it in WITHOUT_FILE of packaging/crates.py"
         )
 
     sources = (file.read_text(errors="replace") for file in crate.folder.glob("src/**/*.rs"))
@@ -158,14 +158,14 @@ def bundled_library(crate: Crate) -> Component | None:
     library = BUNDLED.get(crate.name)
     if library is None:
         if crate.compiles_native_code and crate.name not in OWN_NATIVE_CODE:
-            raise Incomplete(f"the crate {crate.name} compiles C or C++; add it to BUNDLED or OWN_NATIVE_CODE in src/release/crates.py")
+            raise Incomplete(f"the crate {crate.name} compiles C or C++; add it to BUNDLED or OWN_NATIVE_CODE in packaging/crates.py")
         return None
 
     header, pattern = library.version
     matches = re.finditer(pattern, read(crate.folder / header, library.name))
     version = ".".join(str(int(number)) for match in matches for number in match.groups())
     if version.count(".") != 2:
-        raise Incomplete(f"{library.name}: found no version in {header}; correct BUNDLED in src/release/crates.py")
+        raise Incomplete(f"{library.name}: found no version in {header}; correct BUNDLED in packaging/crates.py")
 
     texts = [Text(file, read(crate.folder / file, library.name, part)) for file, part in library.texts.items()]
     return Component(library.name, version, f"pkg:generic/{library.name}@{version}", library.licence, f"bundled by {crate.name}", texts)
