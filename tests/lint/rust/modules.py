@@ -31,10 +31,10 @@ class Module:
 
 
 def read_crate(folder: Path) -> Module:
-    """The root module of the package's library, or else of its first program."""
+    """The root module of the package's library, or else of its program."""
     manifest = tomllib.loads((folder / "Cargo.toml").read_text())
     library = folder / manifest.get("lib", {}).get("path", "src/lib.rs")
-    root = Module(None, (), library if library.exists() else folder / manifest["bin"][0]["path"])
+    root = Module(None, (), library if library.exists() else folder / "src/main.rs")
     fill(root, tokenize(root.file.read_text()), root.file.parent)
     return root
 
