@@ -151,10 +151,9 @@ async fn a_failed_join_does_not_prolong_an_invitation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_invitation_must_name_its_token() {
+async fn an_invitation_that_names_no_token_admits_nobody() {
     let cluster = rooted_in(Settings::default()).await;
-    let invite = json!({"action": "invite", "digest": quorate_apiserver_pki::digest(b"secret")});
-    assert!(cluster.world.post(MEMBERS_PATH, &invite).await.expect(400).message().contains("tokenUid"));
+    invite(&cluster, "").await;
 
     assert_eq!(JoinToken::create(&cluster, 1).await.join(&cluster).await, 403);
 }

@@ -25,11 +25,10 @@ fn key_of(digest: &str) -> Bytes {
     key::internal("invitations", digest)
 }
 
+/// Without a `token_uid` it stores nothing: so a client learns whether it may invite before it creates the token.
 pub(crate) async fn create(storage: &Storage, digest: &str, token_uid: &str) -> Result<(), Status> {
     if token_uid.is_empty() {
-        return Err(Status::bad_request(
-            "an invitation needs ?tokenUid=; use `quorate member token` of 0.3.0 or later",
-        ));
+        return Ok(());
     }
     put(storage, digest, token_uid, LIFETIME_SECONDS).await
 }

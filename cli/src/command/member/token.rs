@@ -29,8 +29,7 @@ pub(super) async fn create(flags: &Client, env: &Env) -> anyhow::Result<String> 
     let invitation = format!("{:016x}{:016x}", env.random.u64(), env.random.u64());
     let invite = json!({"action": "invite", "digest": pki::digest(invitation.as_bytes())});
 
-    // Before the token: a user who may not invite leaves none behind, and an invitation that a member of release 0.2 has
-    // stored is matched to its token by this order.
+    // Only asks for the right, so that a user who may not invite leaves no token behind.
     post(&api, MEMBERS_PATH, &invite).await?;
 
     let token = Token::generate(env);
