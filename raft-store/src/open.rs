@@ -3,7 +3,7 @@
 mod disks;
 mod tasks;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ pub(crate) struct Parts {
 /// Open everything and join the group.
 pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts, OpenError> {
     config.validate()?;
-    older_peer::ask_listed(&config, &links_of(&config, &env)).await?;
+    older_peer::ask_listed(&listed_others(&config), &links_of(&config, &env)).await?;
     loop {
         // A member that has just been told its number begins anew under that one.
         if let Some(parts) = open_once(config.clone(), env.clone(), &scope).await? {
@@ -147,6 +147,12 @@ async fn open_once(config: Config, env: Env, scope: &Scope) -> Result<Option<Par
     opened
 }
 
+fn listed_others(config: &Config) -> BTreeMap<String, String> {
+    let mut others = config.members();
+    others.remove(&config.name);
+    others
+}
+
 fn links_of(config: &Config, env: &Env) -> Links {
     let own = config.members().remove(&config.name).unwrap_or_default();
     Links::new(config.network.clone(), config.peer_tls.clone(), &own, env.clock.clone())
@@ -154,8 +160,7 @@ fn links_of(config: &Config, env: &Env) -> Links {
 
 /// Those that are kept are made on the lane, which then drives their connections.
 async fn make_links(config: &Config, env: &Env, lane: &Lane) -> Links {
-    let mut others = config.members();
-    others.remove(&config.name);
+    let others = listed_others(config);
     let links = links_of(config, env);
     let kept = links.clone();
     let make = async move {
@@ -189,9 +194,7 @@ impl Opening {
         let number = directory::number(&*self.disks.log).map_err(disk_error(&path))?;
         let id = number.unwrap_or_else(|| member_id(&self.config.name));
         let admission = Admission::load(&*self.disks.log, writer.clone(), id).map_err(disk_error(&path))?;
-        let mut others = self.config.members();
-        others.remove(&self.config.name);
-        let routes = Routes::new(self.links.clone(), id, others);
+        let routes = Routes::new(self.links.clone(), id, listed_others(&self.config));
         let fence = self.check_state(&writer, &admission, &routes).await?;
         let room = Arc::new(Room::default());
         let (machine, hub, points) = self.open_machine(&metrics, &room, &fence)?;

@@ -111,7 +111,7 @@ fn check_records(old: &SimulatedDisk, new: &SimulatedDisk, bump: u64) {
     let restored = records(new, Family::Expiry).into_iter().map(|(key, value)| (key, number(value)));
     assert_eq!(expiries.collect::<Vec<_>>(), restored.collect::<Vec<_>>());
     let kept = |disk| -> Records {
-        let of_the_cluster = |key: &[u8]| key.starts_with(b"member/") || key == b"scalars" || key == b"applied";
+        let of_the_cluster = |key: &[u8]| key.starts_with(b"registry/") || key == b"scalars" || key == b"applied";
         records(disk, Family::Meta).into_iter().filter(|(key, _)| !of_the_cluster(key)).collect()
     };
     assert_eq!(kept(old), kept(new));

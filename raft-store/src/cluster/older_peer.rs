@@ -3,13 +3,14 @@
 //! While the cluster is below [`LOWEST_LEVEL`], such a peer is in the right, and this member refuses to run. Once the level has
 //! risen, the peer is one that was dead at the time: it gets no log and no vote until it is upgraded.
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 
 use crate::LOWEST_LEVEL;
 use crate::cluster::bootstrap::RESTART_MEET_LIMIT;
 use crate::cluster::peer::link::Links;
 use crate::cluster::peer::proto;
-use crate::config::Config;
 use crate::error::OpenError;
 
 pub(crate) fn is_older(member: &proto::Member) -> bool {
@@ -28,11 +29,10 @@ pub(crate) fn expect_none(stored_level: u32, meetings: &[proto::Meeting]) -> Res
 }
 
 /// Asks the members that the flags list, so that a refusal comes before the data directory is opened.
-pub(crate) async fn ask_listed(config: &Config, links: &Links) -> Result<(), OpenError> {
-    let others = config.members().into_iter().filter(|(name, _)| *name != config.name);
+pub(crate) async fn ask_listed(others: &BTreeMap<String, String>, links: &Links) -> Result<(), OpenError> {
     // A caller without a name is answered, and not put on record.
     let calls =
-        others.map(async |(_, address)| links.to(&address).meet(proto::Member::default(), RESTART_MEET_LIMIT).await);
+        others.values().map(async |address| links.to(address).meet(proto::Member::default(), RESTART_MEET_LIMIT).await);
     let meetings: Vec<proto::Meeting> = join_all(calls).await.into_iter().flatten().collect();
 
     expect_none(0, &meetings)

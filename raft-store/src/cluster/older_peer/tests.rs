@@ -1,11 +1,10 @@
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_env::{Clock, Env, Scope};
 
 use super::*;
-use crate::{Disk, Network, Op, SimulatedNetwork, Store, Transaction};
+use crate::{Config, Disk, Network, Op, SimulatedNetwork, Store, Transaction};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
