@@ -28,14 +28,14 @@ use quorate_reflector::client::typed::keeping_retry_after;
 use self::logind::Logind;
 use self::start::start;
 use self::stop::{leave, stop};
-use crate::cgroup::CgroupError;
-use crate::claim::Claim;
 use crate::config::Config;
+use crate::connection::own_node::OwnNode;
 use crate::containerd::{self, Containerd, ContainerdError};
-use crate::machine::LookError;
-use crate::own_node::OwnNode;
+use crate::host::cgroup::CgroupError;
+use crate::host::machine::LookError;
 use crate::pod::manager;
 use crate::pod::run::HostParts;
+use crate::registration::claim::Claim;
 use crate::runtime::{Runtime, RuntimeError};
 use crate::server::ServeError;
 

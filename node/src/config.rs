@@ -16,12 +16,12 @@ use tokio::sync::{Notify, watch};
 
 pub use self::network::{DnsService, NetworkConfig};
 pub use self::runtime_handler::RuntimeHandler;
-use crate::images::{CredentialProvider, VerificationPolicy};
-use crate::join::ServerTls;
-use crate::machine::{Capacity, Host, LookError, NodeResources, Reserved, SimulatedDevices};
-use crate::reverse_tunnel::ReverseTunnel;
+use crate::connection::join::ServerTls;
+use crate::connection::reverse_tunnel::ReverseTunnel;
+use crate::containers::images::{CredentialProvider, VerificationPolicy};
+use crate::host::machine::{Capacity, Host, LookError, NodeResources, Reserved, SimulatedDevices};
+use crate::host::thresholds::EvictionOptions;
 use crate::runtime::{RuntimeHealth, SimulatedRuntime};
-use crate::thresholds::EvictionOptions;
 
 /// The kubelet's default.
 pub const MAX_PODS: u32 = 110;

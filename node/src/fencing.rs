@@ -28,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 use self::holder::{Holder, Name};
 use self::simulated::SimulatedWatchdog;
 use self::watchdog::{Permit, Table, boottime};
-use crate::cgroup::Cgroups;
 use crate::config::{Config, RuntimeChoice};
+use crate::host::cgroup::Cgroups;
 use crate::proto;
 
 /// Set to `true` on a node that enforces Leases.

@@ -29,18 +29,18 @@ pub use self::likeness::stand_in_for;
 use self::watches::{Deliveries, Route};
 use crate::agent::AgentError;
 use crate::config::{Config, RuntimeChoice, pods_that_fit};
-use crate::devices::Devices;
+use crate::connection::own_node::{self, OwnNode};
+use crate::connection::seats::limited;
+use crate::containers::images::Images;
 use crate::fencing::Enforcement;
-use crate::images::Images;
 use crate::objects::Objects;
-use crate::own_node::{self, OwnNode};
+use crate::plugins::devices::Devices;
 use crate::pod::manager::{self, Feed};
 use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
 use crate::pod_spec::fields::Allocatable;
 use crate::registration::Registration;
 use crate::runtime::{Runtime, SimulatedRuntime};
-use crate::seats::limited;
 
 /// Nodes that register at once.
 const REGISTRATIONS_IN_FLIGHT: usize = 64;
@@ -252,7 +252,7 @@ impl Fleet {
                 foreign_pods: None,
                 node: Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes },
             };
-            crate::eviction::start(runner.clone(), shared.clone(), &scope).await?;
+            crate::usage::eviction::start(runner.clone(), shared.clone(), &scope).await?;
             let (route, pods) = mpsc::channel(QUEUED_EVENTS);
             let pods = Some(pods).filter(|_| !matches!(self.access, Access::Connected { .. }));
             manager::spawn(runner, shared, Some(Feed { pods, node: watched }), &scope);

@@ -10,7 +10,7 @@ use quorate_node_network::network::Without;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, DnsService, NetworkConfig, ResourceConfig, RuntimeChoice, RuntimeConfig};
-use crate::join::ClusterNetwork;
+use crate::connection::join::ClusterNetwork;
 use crate::runtime::cri::CniPlaces;
 
 pub(crate) const FOOTPRINT_FILE: &str = "footprint.json";

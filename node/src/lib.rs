@@ -22,59 +22,39 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `huge_pages`, `seats`
-//! 2. `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
-//! 3. `runtime`, `join`, `csi`
-//! 4. `machine`, `logs`, `images`, `probes`, `devices`, `reverse_tunnel`
+//! 1. `instruments`, `proto`, `pod_spec`
+//! 2. `connection`, `objects`, `runtime`
+//! 3. `host`
+//! 4. `containers`, `plugins`
 //! 5. `config`
-//! 6. `volumes`, `containerd`, `footprint`, `doctor`
-//! 7. `claim`, `fencing`, `volume_backup`
+//! 6. `containerd`, `fencing`, `footprint`
+//! 7. `volumes`
 //! 8. `pod`, `registration`
-//! 9. `stats`, `static_pods`
-//! 10. `eviction`, `server`, `pod_resources`
+//! 9. `usage`
+//! 10. `server`
 //! 11. `agent`
 //! 12. `fleet`, `reset`
 
 pub mod agent;
-pub mod balancer;
-pub mod cgroup;
-mod claim;
 pub mod config;
+pub mod connection;
 pub mod containerd;
-mod csi;
-mod devices;
-pub mod doctor;
-mod eviction;
+pub mod containers;
 pub mod fencing;
 pub mod fleet;
 mod footprint;
-mod huge_pages;
-pub mod images;
+pub mod host;
 mod instruments;
-pub mod join;
-mod kubelet_paths;
-pub mod logs;
-pub mod machine;
 pub mod objects;
-mod own_node;
 mod plugins;
 pub mod pod;
-mod pod_resources;
 pub mod pod_spec;
-pub mod probes;
 pub mod proto;
 pub mod registration;
 pub mod reset;
-pub mod reverse_tunnel;
 pub mod runtime;
-mod seats;
 pub mod server;
-mod static_pods;
-mod stats;
-pub mod thresholds;
-mod trust;
-mod uplink;
-mod volume_backup;
+mod usage;
 pub mod volumes;
 
 pub use agent::run_agent;

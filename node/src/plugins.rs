@@ -11,6 +11,8 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 mod authority;
+pub(crate) mod csi;
+pub(crate) mod devices;
 pub(crate) mod proto;
 pub(crate) mod registry;
 pub(crate) mod server;

@@ -12,6 +12,7 @@ mod restart_all;
 pub mod run;
 pub(crate) mod shared;
 mod starts;
+pub(crate) mod static_pods;
 pub mod status;
 pub mod step;
 pub mod storage;

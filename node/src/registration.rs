@@ -21,17 +21,17 @@ use quorate_node_network::outage::{self, lease_delay};
 use quorate_node_network::{SERVER_PORT, network};
 use quorate_reflector::client::typed;
 
-use crate::claim::Claim;
 use crate::config::Config;
-use crate::devices::Devices;
-use crate::huge_pages;
-use crate::machine::{self, Capacity, Levels, NodeResources, Pressure};
-use crate::own_node::OwnNode;
-use crate::runtime::cni_config;
-use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
-use crate::seats;
+use crate::connection::own_node::OwnNode;
+use crate::connection::seats;
+use crate::host::huge_pages;
+use crate::host::machine::{self, Capacity, Levels, NodeResources, Pressure};
+use crate::plugins::devices::Devices;
+use crate::registration::claim::Claim;
+use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion, cni_config};
 use crate::volumes::persistent::node_object;
 
+pub(crate) mod claim;
 mod extended;
 mod external_addresses;
 mod lease;

@@ -10,19 +10,20 @@ use quorate_node_network::netlink;
 use quorate_node_network::network::{self, cni_server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::cgroup::Cgroups;
+use crate::agent;
 use crate::config::Config;
 use crate::containerd::{self, Containerd, strays};
+use crate::containers::logs::links;
 use crate::footprint::{FOOTPRINT_FILE, Footprint};
-use crate::logs::links;
+use crate::host::cgroup::Cgroups;
+use crate::host::kubelet_paths;
 use crate::runtime::CriRuntime;
 use crate::volumes::tmpfs;
-use crate::{agent, kubelet_paths};
 
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
 const OWN: [&str; 15] = [
     agent::cache::DIRECTORY,
-    crate::static_pods::saved::DIRECTORY,
+    crate::pod::static_pods::saved::DIRECTORY,
     "pods",
     "logs",
     "cni",
@@ -31,7 +32,7 @@ const OWN: [&str; 15] = [
     "plugins_registry",
     kubelet_paths::DEVICE_PLUGINS,
     kubelet_paths::POD_RESOURCES,
-    crate::devices::RESOURCES_FILE,
+    crate::plugins::devices::RESOURCES_FILE,
     "containerd/root",
     "containerd/state",
     "containerd/opt",
@@ -82,7 +83,7 @@ impl Reset {
         let names = OWN
             .into_iter()
             .chain([VOLUMES, "volumes-created"].into_iter().filter(|_| with_volumes))
-            .chain([crate::images::RECORDS_FILE, FOOTPRINT_FILE]);
+            .chain([crate::containers::images::RECORDS_FILE, FOOTPRINT_FILE]);
         let paths = names.map(|name| root.join(name)).filter(|path| path.exists()).collect();
         Ok(Self { root: root.to_owned(), footprint, paths, _locks: (directory, network) })
     }

@@ -29,11 +29,11 @@ use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ServerConfig};
-use crate::machine::Capacity;
+use crate::host::machine::Capacity;
 use crate::pod::manager::Pods;
 use crate::pod::run::HostParts;
 use crate::runtime::{ContainerState, PodObservation, Runtime};
-use crate::stats::Collector;
+use crate::usage::stats::Collector;
 
 mod cadvisor;
 mod exposition;

@@ -18,12 +18,13 @@ use tokio_util::sync::CancellationToken;
 use self::census::Census;
 use self::layout::Layout;
 use self::persistent::{Persistent, PersistentError, VolumeUsage, is_persistent};
-use crate::huge_pages;
+use crate::host::huge_pages;
 use crate::objects::{ObjectError, Objects, Token};
 use crate::pod_spec::fields::{Addresses, Allocatable, FieldError};
 use crate::pod_spec::{PodKey, containers};
 
 mod atomic;
+pub(crate) mod backups;
 mod census;
 mod certificate;
 mod content;

@@ -38,7 +38,7 @@ use std::time::Duration;
 use api::Api;
 use quorate_env::{Env, Scope};
 use quorate_node::config::ServerConfig;
-use quorate_node::join::ClusterNetwork;
+use quorate_node::connection::join::ClusterNetwork;
 use quorate_node::runtime::{Runtime, SimulatedRuntime};
 use quorate_node::{Config, run_agent};
 use serde_json::{Value, json};

@@ -12,7 +12,7 @@ use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_registry::settings::Settings;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_node::config::Config;
-use quorate_node::join::ClusterNetwork;
+use quorate_node::connection::join::ClusterNetwork;
 use quorate_node::runtime::{ContainerState, PodObservation, SimulatedRuntime};
 
 use crate::balancer::Balancer;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_apiserver_pki::{digest, write_private};
 use quorate_env::{Env, Scope, blocking};
-use quorate_node::balancer::{Handle, refresh};
+use quorate_node::connection::balancer::{Handle, refresh};
 use tokio::sync::watch;
 use tower::BoxError;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_env::{Env, Scope};
-use quorate_node::balancer::{self, Probe};
+use quorate_node::connection::balancer::{self, Probe};
 
 use crate::client::{self, failover};
 use crate::flags::commands::{Balancer, LogFormat};

@@ -11,7 +11,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Clock, Env, Scope};
-use quorate_node::doctor::{self, Finding, NetworkParts};
+use quorate_node::host::doctor::{self, Finding, NetworkParts};
 
 use crate::command;
 use crate::flags::commands::{Client, Output, Part, is_without};

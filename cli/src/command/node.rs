@@ -6,9 +6,9 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use futures::FutureExt;
 use quorate_env::{Env, Scope};
-use quorate_node::balancer;
-use quorate_node::join::{self, Joining};
-use quorate_node::reverse_tunnel::ReverseTunnel;
+use quorate_node::connection::balancer;
+use quorate_node::connection::join::{self, Joining};
+use quorate_node::connection::reverse_tunnel::ReverseTunnel;
 use quorate_operations::upgrade::{self, Role};
 
 use crate::command;

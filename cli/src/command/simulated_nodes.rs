@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use quorate_env::{Env, Scope};
 use quorate_node::config::{Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
+use quorate_node::connection::join::ClusterNetwork;
 use quorate_node::fleet::{self, Access};
-use quorate_node::join::ClusterNetwork;
 use quorate_reflector::client::{Client, Request, items};
 
 use crate::command;

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_env::{Env, Scope};
-use quorate_node::join::{self, JoinError, Joining};
+use quorate_node::connection::join::{self, JoinError, Joining};
 use quorate_operations::kubeconfig;
 use quorate_operations::upgrade::{self, OwnNode, Role, trial};
 

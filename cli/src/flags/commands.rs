@@ -274,7 +274,7 @@ pub(crate) struct NodeFlags {
         default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,imagefs.available<15%,\
                          imagefs.inodesFree<5%"
     )]
-    pub eviction_hard: quorate_node::thresholds::Thresholds,
+    pub eviction_hard: quorate_node::host::thresholds::Thresholds,
     #[command(flatten)]
     pub pods: crate::flags::pod::PodFlags,
     #[command(flatten)]

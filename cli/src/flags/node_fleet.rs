@@ -8,8 +8,8 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Taint;
 use quorate_api::validate;
 use quorate_node::config::{MAX_PODS, ResourceConfig, pods_that_fit};
-use quorate_node::images::CredentialProvider;
-use quorate_node::machine::{Reserved, SimulatedDevices};
+use quorate_node::containers::images::CredentialProvider;
+use quorate_node::host::machine::{Reserved, SimulatedDevices};
 
 use crate::flags::first_given;
 

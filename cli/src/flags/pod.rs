@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_node::config::RuntimeHandler;
-use quorate_node::images::VerificationPolicy;
-use quorate_node::thresholds::{EvictionOptions, Signal, Thresholds};
+use quorate_node::containers::images::VerificationPolicy;
+use quorate_node::host::thresholds::{EvictionOptions, Signal, Thresholds};
 
 use crate::flags::duration;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::config::{Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
-use quorate_node::join::{self, JoinError, Joining, Membership};
-use quorate_node::thresholds::Thresholds;
+use quorate_node::connection::join::{self, JoinError, Joining, Membership};
+use quorate_node::host::thresholds::Thresholds;
 use quorate_node_network::SERVER_PORT;
 
 use crate::flags::commands::{NodeFlags, Part, RuntimeKind, is_without};
@@ -112,7 +112,7 @@ pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     if flags.node_address.is_none() && default_paths::routed_address().is_none() {
         bail!("this machine has no default route, so pods would have no address to reach it by: set --node-address");
     }
-    let findings = block_on(async { Ok(quorate_node::doctor::fatal(&Env::real()).await) })?;
+    let findings = block_on(async { Ok(quorate_node::host::doctor::fatal(&Env::real()).await) })?;
     match findings.into_iter().find(|finding| finding.cure.is_some()) {
         Some(found) => bail!("{}: {}; {}", found.subject, found.seen, found.cure.unwrap_or_default()),
         None => Ok(()),
@@ -355,7 +355,7 @@ mod tests {
         let eviction = |more: &[&str]| {
             parsed(more).unwrap().pods.eviction(&Thresholds::default()).map_err(|error| error.to_string())
         };
-        assert_eq!(eviction(&[]), Ok(quorate_node::thresholds::EvictionOptions::default()));
+        assert_eq!(eviction(&[]), Ok(quorate_node::host::thresholds::EvictionOptions::default()));
         let (soft, grace) =
             ("--eviction-soft=memory.available<1Gi", "--eviction-soft-grace-period=memory.available=1m");
         let all =

@@ -7,7 +7,7 @@ use quorate_node::config::{
     Config, DnsService, ImageConfig, NetworkConfig, PodConfig, RegistrationConfig, RuntimeChoice, RuntimeConfig,
     ServerConfig,
 };
-use quorate_node::join::ClusterNetwork;
+use quorate_node::connection::join::ClusterNetwork;
 use quorate_node_network::network::{Without, wireguard};
 use tokio::sync::watch;
 

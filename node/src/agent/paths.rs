@@ -8,8 +8,8 @@ use quorate_env::{Env, Scope, blocking};
 use quorate_node_network::events::{Level, Recorder, node_reference};
 
 use crate::config::{Config, RuntimeChoice};
-use crate::kubelet_paths::{self, KUBELET_DIR, MachineLock, POD_LOGS_DIR, PathsError};
-use crate::logs::links;
+use crate::containers::logs::links;
+use crate::host::kubelet_paths::{self, KUBELET_DIR, MachineLock, POD_LOGS_DIR, PathsError};
 
 /// Between attempts after an I/O error, such as a full `/var/log`.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);

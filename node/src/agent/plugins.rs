@@ -8,14 +8,13 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Clock, Scope};
 use tokio_util::sync::CancellationToken;
 
-use crate::csi;
-use crate::devices::Devices;
 use crate::footprint::{FOOTPRINT_FILE, Footprint};
-use crate::kubelet_paths::{DEVICE_PLUGINS, KUBELET_DIR, POD_RESOURCES, SOCKET_NAME};
+use crate::host::kubelet_paths::{DEVICE_PLUGINS, KUBELET_DIR, POD_RESOURCES, SOCKET_NAME};
+use crate::plugins::devices::Devices;
 use crate::plugins::registry::{self, Handler, Plugin};
-use crate::plugins::server;
+use crate::plugins::{csi, server};
 use crate::pod::shared::Shared;
-use crate::pod_resources;
+use crate::usage::pod_resources;
 
 /// What plugins register with on a node with real containers.
 pub(super) struct Plugins {

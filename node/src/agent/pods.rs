@@ -12,16 +12,16 @@ use super::cache::{self, Snapshot, Writer};
 use super::retry::Patience;
 use super::takeover::{self, Takeover};
 use crate::config::Config;
-use crate::eviction;
+use crate::connection::own_node::OwnNode;
 use crate::footprint::Footprint;
 use crate::objects::Objects;
 use crate::objects::copies::Copies;
-use crate::own_node::OwnNode;
 use crate::pod::manager;
 use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
+use crate::pod::static_pods::{self, mirror};
 use crate::server;
-use crate::static_pods::{self, mirror};
+use crate::usage::eviction;
 
 pub(super) async fn start_pods(
     runner: PodRunner,

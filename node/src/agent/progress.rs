@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_env::{Clock, Env};
 use tokio_util::sync::CancellationToken;
 
-use crate::claim::Claim;
 use crate::objects::Objects;
 use crate::pod::shared::Shared;
+use crate::registration::claim::Claim;
 
 /// How long such a node waits for each step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use quorate_node_network::network::foreign::ForeignSandbox;
 use quorate_node_network::network::{CniConfig, Removal, Settings, Without, wireguard};
 
 use super::Config;
-use crate::join::ClusterNetwork;
+use crate::connection::join::ClusterNetwork;
 use crate::runtime::cni_config::{STANDARD_BIN_DIR, STANDARD_CONF_DIR};
 use crate::runtime::cri::CniPlaces;
 

@@ -91,7 +91,7 @@ fn program() -> Vec<u8> {
 pub(super) fn archive() -> Vec<u8> {
     let layer = tar(&[("pause", &program(), 0o755)]);
     let config = json!({
-        "architecture": crate::machine::architecture(),
+        "architecture": crate::host::machine::architecture(),
         "os": "linux",
         "config": {"Entrypoint": ["/pause"]},
         "rootfs": {"type": "layers", "diff_ids": [digest(&layer)]},

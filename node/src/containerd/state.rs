@@ -13,7 +13,7 @@ use quorate_env::blocking;
 use sha2::{Digest, Sha256};
 
 use crate::config::{Config, RuntimeChoice};
-use crate::kubelet_paths::{is_same, mounts};
+use crate::host::kubelet_paths::{is_same, mounts};
 
 const STATE: &str = "state";
 const SHOWN_BELOW: &str = "/run/quorate-containerd";

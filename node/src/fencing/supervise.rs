@@ -14,8 +14,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::Shared;
 use super::watchdog::{self, TICK, Table, boottime};
-use crate::cgroup::Cgroups;
 use crate::config::Config;
+use crate::host::cgroup::Cgroups;
 
 /// Lists the cgroups of marked pods, for an agent that starts after both its predecessor and the watchdog were killed.
 const RECORD_FILE: &str = "fenced-cgroups.json";

@@ -17,8 +17,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::sync::watch;
 use tower::BoxError;
 
-use crate::balancer::pool::Pool;
-use crate::uplink;
+use crate::connection::balancer::pool::Pool;
+use crate::connection::uplink;
 
 const NODES_GROUP: &str = "system:nodes";
 const SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";

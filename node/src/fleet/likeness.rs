@@ -4,7 +4,7 @@ use quorate_api::requests::{CPU, MEMORY, PODS, Resources};
 use serde_json::Value;
 
 use crate::config::Config;
-use crate::machine::Capacity;
+use crate::host::machine::Capacity;
 use crate::pod_spec::resources::is_extended;
 use crate::registration::ANNOTATION_LABELS;
 

@@ -16,7 +16,7 @@ use quorate_node_network::outage::long_watch;
 use quorate_reflector::{Event, Watch};
 use tokio::sync::{Notify, mpsc};
 
-use crate::own_node::{self, Publisher};
+use crate::connection::own_node::{self, Publisher};
 
 /// The least time between two counts of the nodes that have a change.
 const COUNT_PERIOD: Duration = Duration::from_millis(10);

@@ -15,7 +15,7 @@ use quorate_net::Acceptor;
 use tokio::net::UnixListener;
 
 use super::authority;
-use crate::kubelet_paths::SOCKET_NAME;
+use crate::host::kubelet_paths::SOCKET_NAME;
 
 /// Further clients wait until one disconnects.
 const CONNECTIONS_MAX: usize = 256;

@@ -11,8 +11,8 @@ use quorate_api::requests::{AmountError, CPU, HostPort, MEMORY, PODS, Resources,
 use serde_json::{Map, Value, json};
 
 use super::config::wants_strict_groups;
-use crate::huge_pages;
-use crate::machine::Pressure;
+use crate::host::huge_pages;
+use crate::host::machine::Pressure;
 use crate::pod_spec::fields::Allocatable;
 use crate::pod_spec::resources::from_claim;
 use crate::pod_spec::{Qos, containers, is_critical, qos, spec};

@@ -20,7 +20,7 @@ pub(super) mod user_namespace;
 pub use security::ConfigError;
 pub(super) use security::wants_strict_groups;
 
-use crate::logs::paths::{log_directory, log_path};
+use crate::containers::logs::paths::{log_directory, log_path};
 use crate::pod_spec::resources::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
 
 /// Host names are cut to what the kernel takes.

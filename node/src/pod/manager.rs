@@ -25,14 +25,14 @@ use super::shared::Shared;
 use super::starts::Starts;
 use super::worker::{self, Desired, Handle};
 use crate::config::RuntimeChoice;
-use crate::devices::Devices;
+use crate::connection::own_node::OwnNode;
+use crate::connection::seats;
+use crate::host::machine;
 use crate::instruments::KUBELET;
-use crate::machine;
-use crate::own_node::OwnNode;
+use crate::plugins::devices::Devices;
 use crate::pod_spec::origin::{is_mirror, is_static};
 use crate::pod_spec::{PodKey, is_critical};
 use crate::runtime::{ContainerState, PodObservation, RuntimeError};
-use crate::seats;
 
 mod local;
 

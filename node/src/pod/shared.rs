@@ -11,7 +11,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use super::admission::Taken;
 use super::manager::Pods;
 use super::memory::Verdict;
-use crate::machine::Pressure;
+use crate::host::machine::Pressure;
 
 #[derive(Debug, Default)]
 pub(crate) struct Shared {

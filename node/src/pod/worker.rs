@@ -22,12 +22,12 @@ use super::step::{
     Action, Course, Input, Views, Work, course, deadline, hook_runs, is_cut_off, is_live_container, step,
 };
 use super::storage::Limits;
-use crate::devices::Devices;
+use crate::containers::probes::Prober;
 use crate::objects::followed::Interest;
+use crate::plugins::devices::Devices;
 use crate::pod_spec::origin::is_static;
 use crate::pod_spec::state::ProbeState;
 use crate::pod_spec::{PodKey, container, is_critical};
-use crate::probes::Prober;
 use crate::runtime::{PodObservation, Runtime};
 use crate::volumes::Volumes;
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::NodeStatus;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Map, Value, json};
 
-use crate::devices::Amounts;
+use crate::plugins::devices::Amounts;
 use crate::pod_spec::resources::is_extended;
 
 pub(super) fn counts(list: Option<&BTreeMap<String, Quantity>>) -> BTreeMap<String, i64> {

@@ -18,7 +18,7 @@ use quorate_reflector::client::typed;
 
 use self::stream::Stream;
 use super::{RETRY_INITIAL, RETRY_MAX, Registration};
-use crate::seats;
+use crate::connection::seats;
 
 const LEASE_PERIOD: Duration = Duration::from_secs(10);
 const LEASE_SECONDS: i32 = 40;

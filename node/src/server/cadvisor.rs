@@ -17,11 +17,11 @@ use quorate_env::blocking;
 use self::page::{Row, families};
 use super::exposition::{self, Family, GAUGE, labels};
 use super::{Node, Refusal, Sources};
-use crate::cgroup::{Cgroups, Sample, Sampler};
-use crate::machine::Capacity;
+use crate::host::cgroup::{Cgroups, Sample, Sampler};
+use crate::host::machine::Capacity;
 use crate::pod_spec::host_network;
 use crate::runtime::{ContainerState, Runtime, Usage};
-use crate::stats::{interfaces, node_usage};
+use crate::usage::stats::{interfaces, node_usage};
 
 mod page;
 

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{ContainerPath, Node, Refusal, find};
-use crate::logs::paths::{log_directory, log_path};
-use crate::logs::{self, CHUNKS_MAX, Options};
+use crate::containers::logs::paths::{log_directory, log_path};
+use crate::containers::logs::{self, CHUNKS_MAX, Options};
 use crate::pod::manager::is_over;
 use crate::pod_spec::PodKey;
 use crate::pod_spec::state::reported_status;

@@ -6,8 +6,8 @@ use prometheus::DEFAULT_BUCKETS;
 
 use super::Node;
 use super::exposition::{self, COUNTER, Family, HISTOGRAM, labels};
+use crate::containers::probes::tally;
 use crate::pod_spec::PodKey;
-use crate::probes::tally;
 
 pub(super) async fn metrics(State(node): State<Node>) -> Response {
     let mut results = Family::new("prober_probe_total", COUNTER, "Probes, by result.");

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::{Node, Refusal};
 use crate::runtime::Usage;
-use crate::stats::node_usage;
+use crate::usage::stats::node_usage;
 
 /// A running container.
 struct Measured<'a> {

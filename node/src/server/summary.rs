@@ -15,12 +15,12 @@ use quorate_env::blocking;
 use serde_json::{Value, json};
 
 use super::{Node, Refusal};
-use crate::machine::{FileSystem, Levels, memory_use};
+use crate::host::machine::{FileSystem, Levels, memory_use};
 use crate::pod_spec::resources::Amounts;
 use crate::pod_spec::{PodKey, container};
 use crate::runtime::{Disk, Usage};
-use crate::stats::interfaces::{self, Interface};
-use crate::stats::{Collector, PodStats, node_usage};
+use crate::usage::stats::interfaces::{self, Interface};
+use crate::usage::stats::{Collector, PodStats, node_usage};
 use crate::volumes::persistent::VolumeUsage;
 
 /// CPU rates over less time than this are noise, so the previous rate is reported again.

@@ -11,7 +11,7 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-use crate::join::ServerTls;
+use crate::connection::join::ServerTls;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {

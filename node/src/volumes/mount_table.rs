@@ -8,7 +8,7 @@ use quorate_env::{Clock, blocking};
 
 use super::isolated::{self, ANSWER_LIMIT};
 use super::{VolumeError, tmpfs};
-use crate::kubelet_paths::mountinfo;
+use crate::host::kubelet_paths::mountinfo;
 
 /// If something is mounted at `path`: which directory of its file system. Of stacked mounts, the top one counts.
 pub(super) fn source_at(path: &Path) -> Result<Option<PathBuf>, VolumeError> {

@@ -26,9 +26,9 @@ use self::record::{Key, Record, Stored};
 use self::space::Space;
 use super::{Failure, SetUpError, mount_table};
 use crate::config::Config;
-use crate::csi::Drivers;
+use crate::connection::own_node::OwnNode;
 use crate::objects::Objects;
-use crate::own_node::OwnNode;
+use crate::plugins::csi::Drivers;
 use crate::pod_spec::PodKey;
 
 mod claim;

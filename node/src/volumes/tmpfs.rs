@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags};
 
 use super::VolumeError;
-use crate::kubelet_paths::mountinfo::{self, Mount};
+use crate::host::kubelet_paths::mountinfo::{self, Mount};
 
 /// Mount a file system in memory at `path`, unless something is mounted there already. Returns whether it did.
 pub(super) fn mount(path: &Path, size: Option<i64>) -> Result<bool, VolumeError> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use quorate_env::{Env, Scope};
-use quorate_node::balancer::{self, Config, Handle, Probe};
+use quorate_node::connection::balancer::{self, Config, Handle, Probe};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

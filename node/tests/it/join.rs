@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_env::{Env, Scope};
-use quorate_node::balancer::{self, Probe};
-use quorate_node::join::{JoinError, Joining, Membership, forget, join};
+use quorate_node::connection::balancer::{self, Probe};
+use quorate_node::connection::join::{JoinError, Joining, Membership, forget, join};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_env::{Clock, Env, Scope};
+use quorate_node::host::thresholds::{EvictionOptions, Signal};
 use quorate_node::run_agent;
-use quorate_node::thresholds::{EvictionOptions, Signal};
 use serde_json::{Value, json};
 
 use super::api::Api;

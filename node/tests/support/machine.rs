@@ -8,7 +8,7 @@ use std::process::Command;
 use nix::sched::{CloneFlags, setns, unshare};
 use quorate_node::Config;
 use quorate_node::config::RuntimeChoice;
-use quorate_node::join::ClusterNetwork;
+use quorate_node::connection::join::ClusterNetwork;
 
 use crate::https::Certificates;
 

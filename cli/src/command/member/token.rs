@@ -11,7 +11,7 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::{self as pki, write_private};
 use quorate_apiserver_services::join::MEMBERS_PATH;
 use quorate_env::Env;
-use quorate_node::join::{self, JoinError};
+use quorate_node::connection::join::{self, JoinError};
 use quorate_reflector::client::{items, text};
 use serde_json::{Value, json};
 

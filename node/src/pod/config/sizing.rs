@@ -3,9 +3,10 @@
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 
 use super::{linux_resources, oom_score};
+use crate::host::huge_pages;
 use crate::pod_spec::resources::{Amounts, inherit};
 use crate::pod_spec::{ContainerKind, Qos, container, containers};
-use crate::{huge_pages, proto};
+use crate::proto;
 
 /// The priority of the class `system-node-critical`.
 const NODE_CRITICAL_PRIORITY: i32 = 2_000_001_000;

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Container;
 use quorate_node_network::events::Level;
 
 use super::{Outcome, PodRunner, Situation};
-use crate::devices::{Devices, Edits};
+use crate::plugins::devices::{Devices, Edits};
 use crate::proto;
 use crate::runtime::Runtime;
 

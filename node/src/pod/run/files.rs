@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 
 use super::{PodRunner, Situation};
-use crate::logs::paths::{log_directory, log_path};
+use crate::containers::logs::paths::{log_directory, log_path};
 use crate::pod::config::{domain_name, hostname};
 use crate::pod_spec::host_network;
 use crate::proto::Mount;

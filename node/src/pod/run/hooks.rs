@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, LifecycleHandler};
 
 use super::PodRunner;
-use crate::probes::{check, http};
+use crate::containers::probes::{check, http};
 
 /// Run one hook for at most `limit`; the error says why it counts as failed.
 pub(super) async fn run(

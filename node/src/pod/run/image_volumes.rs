@@ -14,7 +14,7 @@ use quorate_env::blocking;
 use quorate_env::durable::{self, Access};
 
 use super::{PodRunner, Situation};
-use crate::images::ImageError;
+use crate::containers::images::ImageError;
 use crate::pod_spec::spec;
 use crate::pod_spec::state::Cause;
 use crate::proto::snapshots::Mount;

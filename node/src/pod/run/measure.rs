@@ -4,8 +4,8 @@ use quorate_node_network::events::Level;
 
 use super::files::{HOSTS_FILE, MESSAGES_DIR};
 use super::{Outcome, PodRunner, Situation};
+use crate::containers::logs::paths::log_directory;
 use crate::instruments::KUBELET;
-use crate::logs::paths::log_directory;
 use crate::pod::storage::{Limits, Sizes, Usage, own_volumes};
 use crate::pod_spec;
 use crate::volumes::disk_bytes;

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_env::blocking;
 
 use super::{Memory, PodRunner};
-use crate::logs;
-use crate::logs::paths::{log_directory, log_path};
+use crate::containers::logs;
+use crate::containers::logs::paths::{log_directory, log_path};
 use crate::pod_spec::PodKey;
 use crate::runtime::{ContainerState, PodObservation};
 

@@ -13,11 +13,10 @@ use serde_json::{Value, json};
 
 use super::resize::{IN_PROGRESS, PENDING};
 use super::{Desired, Worker};
-use crate::pod::status;
-use crate::pod::status::CRASH_LOOP_BACK_OFF;
+use crate::connection::seats;
+use crate::pod::status::{self, CRASH_LOOP_BACK_OFF};
 use crate::pod_spec::field_path;
 use crate::pod_spec::origin::is_static;
-use crate::seats;
 
 /// How long the API may take to be told.
 const REPORT_LIMIT: Duration = Duration::from_secs(5);

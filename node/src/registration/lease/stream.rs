@@ -16,7 +16,7 @@ use kube::client::Body;
 use quorate_env::{Clock, Env};
 use tokio::sync::mpsc;
 
-use crate::uplink::{Doubt, RENEWALS};
+use crate::connection::uplink::{Doubt, RENEWALS};
 
 /// On the answer to an ordinary renewal.
 pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::cgroup::{DiskIo, Sample};
+use crate::host::cgroup::{DiskIo, Sample};
 use crate::server::exposition::{COUNTER, Family, GAUGE, labels};
-use crate::stats::interfaces::Interface;
+use crate::usage::stats::interfaces::Interface;
 
 pub(super) struct Row {
     pub labels: String,

@@ -16,12 +16,12 @@ use super::error::AttachmentError;
 use super::paths::{self, digest};
 use super::record::{Publication, Record};
 use super::{Persistent, PersistentError, Use, checked};
-use crate::csi::limits::update_period;
-use crate::csi::proto::{
+use crate::plugins::csi::limits::update_period;
+use crate::plugins::csi::proto::{
     AccessMode, CapacityRange, Empty, ExpandRequest, Feature, Mode, MountVolume, PublishRequest, StageRequest,
     VolumeCapability,
 };
-use crate::csi::{CALL_LIMIT, CsiError, Driver, call};
+use crate::plugins::csi::{CALL_LIMIT, CsiError, Driver, call};
 use crate::pod_spec::PodKey;
 use crate::volumes::isolated::{self, ANSWER_LIMIT};
 use crate::volumes::mount_table;

@@ -18,7 +18,7 @@ use quorate_node_network::events::{Level, node_reference};
 use super::claim::Bound;
 use super::record::{self, Damage, Key, Publication, Record};
 use super::{Persistent, PersistentError, Use, paths, reconstruct};
-use crate::kubelet_paths::mountinfo::{self, Mount};
+use crate::host::kubelet_paths::mountinfo::{self, Mount};
 
 const REVIEW_PERIOD: Duration = Duration::from_secs(10);
 /// Events expire, so the report is repeated.

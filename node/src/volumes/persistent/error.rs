@@ -7,8 +7,8 @@ use quorate_api::quantity::QuantityError;
 use quorate_reflector::client;
 
 use super::record::Damage;
-use crate::csi::CsiError;
 use crate::objects::ObjectError;
+use crate::plugins::csi::CsiError;
 use crate::volumes::{VolumeError, with_causes};
 
 /// Each message includes its causes.

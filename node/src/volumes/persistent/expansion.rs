@@ -12,7 +12,7 @@ use tonic::Code;
 use super::claim::Bound;
 use super::record::Record;
 use super::{CLAIMS, Persistent, PersistentError, Use};
-use crate::csi::CsiError;
+use crate::plugins::csi::CsiError;
 
 const IN_PROGRESS: &str = "NodeResizeInProgress";
 const ERROR: &str = "NodeResizeError";

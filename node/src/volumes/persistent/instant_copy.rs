@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::space::{Scratch, Space};
 use super::{Persistent, PersistentError, checked, directories};
-use crate::cgroup::{Cgroups, Freezer};
+use crate::host::cgroup::{Cgroups, Freezer};
 use crate::volumes::mirror::{self, Mirror, Writers};
 use crate::volumes::{disk_bytes, isolated};
 

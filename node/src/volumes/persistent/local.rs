@@ -16,8 +16,8 @@ use serde_json::Value;
 use super::claim::Bound;
 use super::record::Record;
 use super::{Persistent, PersistentError, Use, directories, paths};
-use crate::csi::CALL_LIMIT;
-use crate::kubelet_paths::{KUBELET_DIR, is_same};
+use crate::host::kubelet_paths::{KUBELET_DIR, is_same};
+use crate::plugins::csi::CALL_LIMIT;
 use crate::volumes::{host, isolated, mount_table};
 
 /// The exit code of `blkid` for a device without any signature.

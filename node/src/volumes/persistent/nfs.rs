@@ -13,7 +13,7 @@ use tokio::process::Command;
 use super::claim::Bound;
 use super::record::Record;
 use super::{Persistent, PersistentError, Use, paths};
-use crate::csi::CALL_LIMIT;
+use crate::plugins::csi::CALL_LIMIT;
 use crate::volumes::mount_table;
 
 const HELPERS: [&str; 2] = ["/sbin/mount.nfs", "/usr/sbin/mount.nfs"];

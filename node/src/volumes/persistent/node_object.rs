@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::requests::Running;
 use super::{NODES, Persistent, PersistentError, checked, directories};
-use crate::own_node::OwnNode;
+use crate::connection::own_node::OwnNode;
 
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// How often the last known state of the Node is looked at again, which repeats whatever has failed.

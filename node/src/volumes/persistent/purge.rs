@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use super::space::Space;
 use super::trash::{self, Entries};
 use super::{Persistent, PersistentError};
-use crate::thresholds::Thresholds;
+use crate::host::thresholds::Thresholds;
 use crate::volumes::isolated;
 
 const SPACE_PERIOD: Duration = Duration::from_secs(1);

@@ -14,8 +14,8 @@ use quorate_node_network::events::{Level, node_reference};
 
 use super::record::{self, Key, Publication, Record};
 use super::{Persistent, PersistentError, paths};
-use crate::csi::proto::UndoRequest;
-use crate::csi::{CALL_LIMIT, CsiError, call};
+use crate::plugins::csi::proto::UndoRequest;
+use crate::plugins::csi::{CALL_LIMIT, CsiError, call};
 use crate::volumes::{Failure, mount_table};
 
 const UNPUBLISH_LIMIT: Duration = CALL_LIMIT;

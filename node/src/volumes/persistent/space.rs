@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_env::durable::{self, Access};
 
-use crate::thresholds::{Signal, Thresholds};
+use crate::host::thresholds::{Signal, Thresholds};
 use crate::volumes::remove;
 
 const SCRATCH: &str = "volumes/.scratch";

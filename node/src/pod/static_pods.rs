@@ -1,0 +1,185 @@
+//! Static pods: files on the node define them, so they run without the API. Mirror pods show them there.
+//!
+//! A pod stops only when its file is removed or validly changed. A file or directory that cannot be read is reported,
+//! and its last good content stays in force.
+
+mod manifest;
+pub(crate) mod mirror;
+pub(crate) mod saved;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use quorate_env::{Scope, blocking};
+use quorate_node_network::events::{Level, node_reference};
+
+use crate::host::machine;
+use crate::pod::admission;
+use crate::pod::run::PodRunner;
+use crate::pod::shared::Shared;
+use crate::pod_spec::origin::{FILE_ANNOTATION, is_static};
+
+const SCAN_PERIOD: Duration = Duration::from_secs(2);
+/// Problems are reported again after this many scans, since events expire and are lost in an outage.
+const REPORT_SCANS: u32 = 150;
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const EXTENSIONS: [&str; 3] = [".yaml", ".yml", ".json"];
+
+/// The content of each file by its name, or why it cannot be used.
+type Files = BTreeMap<String, Result<String, String>>;
+
+struct Source {
+    directory: PathBuf,
+    runner: PodRunner,
+    shared: Arc<Shared>,
+    files: Option<Result<Files, String>>,
+    /// By file name.
+    pods: BTreeMap<String, Arc<Pod>>,
+}
+
+/// Publishes the directory's pods in `shared`, for the first time before it returns.
+pub(crate) async fn start(
+    directory: &Path,
+    cached: &[Arc<Pod>],
+    runner: &PodRunner,
+    shared: &Arc<Shared>,
+    scope: &Scope,
+) {
+    let by_file = |pod: &Arc<Pod>| Some((pod.annotations().get(FILE_ANNOTATION)?.clone(), pod.clone()));
+    let pods = cached.iter().filter(|pod| is_static(pod)).filter_map(by_file).collect();
+    let mut source =
+        Source { directory: directory.to_owned(), runner: runner.clone(), shared: shared.clone(), files: None, pods };
+
+    source.restore().await;
+    source.scan().await;
+    scope.spawn_lasting_until_cancelled("static-pods", async move {
+        loop {
+            for _ in 0..REPORT_SCANS {
+                source.runner.env.clock.sleep(SCAN_PERIOD).await;
+                source.scan().await;
+            }
+            source.files = None;
+        }
+    });
+}
+
+impl Source {
+    /// Adds the last good versions that the cache lacks, as it does after a reboot.
+    async fn restore(&mut self) {
+        let machine =
+            admission::Machine { has_apparmor: machine::has_apparmor(self.runner.config.is_simulated()).await };
+        let copies = saved::load(&self.runner.config.root_dir).await.inspect_err(|error| self.report_copy(error));
+
+        for (file, text) in copies.unwrap_or_default() {
+            match text.and_then(|text| self.parse(&file, &text, machine)) {
+                Ok(pod) => _ = self.pods.entry(file).or_insert(pod),
+                Err(error) => self.report_copy(format!("{file}: {error}")),
+            }
+        }
+    }
+
+    async fn scan(&mut self) {
+        let directory = self.directory.clone();
+        let files = blocking(move || read_directory(&directory)).await.map_err(|error| error.to_string());
+        if self.files.as_ref() == Some(&files) {
+            return;
+        }
+
+        let machine =
+            admission::Machine { has_apparmor: machine::has_apparmor(self.runner.config.is_simulated()).await };
+        match &files {
+            Ok(files) => {
+                let manifests = self.update(files, machine);
+                if let Err(error) = saved::store(&self.runner.config.root_dir, manifests).await {
+                    self.report_copy(error);
+                }
+            }
+            Err(error) => self.report("", error),
+        }
+
+        self.files = Some(files);
+        *self.shared.static_pods.lock() = Some(self.pods.values().cloned().collect());
+    }
+
+    fn update(&mut self, files: &Files, machine: admission::Machine) -> saved::Manifests {
+        let mut manifests = saved::Manifests::new();
+        let mut previous = std::mem::take(&mut self.pods);
+        let mut names = BTreeSet::new();
+
+        // Files that are in force come first, so that a copy does not displace its original.
+        let mut files: Vec<_> = files.iter().collect();
+        files.sort_by_key(|(file, _)| !previous.contains_key(*file));
+
+        for (file, text) in files {
+            let parsed = text.clone().and_then(|text| self.parse(file, &text, machine));
+            let parsed = parsed.inspect_err(|error| self.report(file, error));
+            let valid_text = text.clone().ok().filter(|_| parsed.is_ok());
+            let Some(pod) = parsed.ok().or_else(|| previous.remove(file)) else { continue };
+
+            if names.insert((pod.namespace(), pod.name_any())) {
+                self.pods.insert(file.clone(), pod);
+                manifests.insert(file.clone(), valid_text);
+            } else {
+                self.report(file, "another file defines a pod of the same name; remove one of them");
+            }
+        }
+
+        manifests
+    }
+
+    fn parse(&self, file: &str, text: &str, machine: admission::Machine) -> Result<Arc<Pod>, String> {
+        let pod = manifest::parse(file, text, &self.runner.config.name)?;
+        self.shared.taken.lock().check_features(&pod, machine).map_err(|refusal| refusal.message)?;
+        Ok(Arc::new(pod))
+    }
+
+    fn report(&self, file: &str, error: &str) {
+        let message = format!("{} is not applied: {error}", self.directory.join(file).display());
+        self.warn("InvalidStaticPod", message);
+    }
+
+    fn report_copy(&self, error: impl std::fmt::Display) {
+        let message = format!(
+            "cannot use the copies of static pods in the data directory ({error}); repair any invalid file before a reboot"
+        );
+        self.warn("FailedStaticPodCopy", message);
+    }
+
+    fn warn(&self, reason: &'static str, message: String) {
+        tracing::warn!("{message}");
+        self.runner.events.record(node_reference(&self.runner.config.name), Level::Warning, reason, message);
+    }
+}
+
+fn read_directory(directory: &Path) -> io::Result<Files> {
+    let mut files = Files::new();
+
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !name.starts_with('.') {
+            let text = read_file(&name, &entry.path()).map_err(|error| error.to_string());
+            files.insert(name, text);
+        }
+    }
+
+    Ok(files)
+}
+
+fn read_file(name: &str, path: &Path) -> io::Result<String> {
+    // An editor's backup must not run, and opening a pipe would block.
+    let metadata = path.metadata()?;
+    if !metadata.is_file() || !EXTENSIONS.iter().any(|extension| name.ends_with(extension)) {
+        return Err(io::Error::other("only files that end in .yaml, .yml or .json are read"));
+    }
+    if metadata.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+    }
+
+    io::read_to_string(std::fs::File::open(path)?.take(FILE_BYTES_MAX))
+}

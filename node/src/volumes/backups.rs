@@ -1,0 +1,141 @@
+//! Backs up the volumes that the leader lists on the Node, one group at a time.
+//!
+//! The list only wakes this task: the leader decides again when a backup begins. Volumes that share a pod are copied at one
+//! instant, and are reported only after all of them are uploaded, so that their latest backups belong together.
+
+mod size;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_env::clock::Instant;
+use quorate_env::{Env, Scope, blocking};
+use quorate_reflector::client::{Client, Error};
+use quorate_restic::Remote;
+use quorate_restic::protocol::{BackupJob, Snapshot};
+use quorate_restic::record::DUE;
+
+use crate::connection::own_node::OwnNode;
+use crate::volumes::persistent::{Persistent, VolumeId};
+
+/// Before the leader is asked again about a volume that is still listed.
+const POLL: Duration = Duration::from_secs(2);
+const BEGIN_RETRY: Duration = Duration::from_secs(5);
+/// After a backup that could not be reported. The leader knows of no failure then, so it does not space the pauses out.
+const UNREPORTED_DELAY: Duration = Duration::from_mins(1);
+
+struct Uploader {
+    volumes: Arc<Persistent>,
+    api: Client,
+}
+
+struct Upload {
+    volume: String,
+    remote: Remote,
+    job: BackupJob,
+}
+
+pub(crate) fn start(volumes: &Arc<Persistent>, node: &OwnNode, client: &kube::Client, env: &Env, scope: &Scope) {
+    let uploader = Uploader { volumes: Arc::clone(volumes), api: Client::new(client.clone(), env.clone()) };
+    scope.spawn_until_cancelled("volume-backups", uploader.run(node.clone()));
+}
+
+fn due_volumes(node: &mut OwnNode) -> Vec<String> {
+    let node = node.borrow_and_update();
+    let list = node.as_ref().and_then(|node| node.metadata.annotations.as_ref()?.get(DUE));
+
+    let names = list.into_iter().flat_map(|list| list.split(','));
+    names.filter(|name| quorate_api::validate::dns1123_subdomain(name).is_empty()).map(str::to_owned).collect()
+}
+
+impl Uploader {
+    async fn run(self, mut node: OwnNode) {
+        let clock = &self.api.env().clock;
+        let mut delayed: BTreeMap<String, Instant> = BTreeMap::new();
+
+        loop {
+            delayed.retain(|_, until| *until > clock.now());
+            if let Some(volume) = due_volumes(&mut node).into_iter().find(|volume| !delayed.contains_key(volume)) {
+                let delay = Box::pin(self.back_up(&volume)).await;
+                delayed.insert(volume, clock.now() + delay);
+                continue;
+            }
+
+            tokio::select! {
+                changed = node.changed() => if changed.is_err() { return },
+                () = clock.sleep(POLL), if !delayed.is_empty() => {}
+            }
+        }
+    }
+
+    /// Returns how long to leave the volume alone.
+    async fn back_up(&self, volume: &str) -> Duration {
+        let mut uploads = Vec::new();
+        let snapshots = match self.begin(volume, &mut uploads).await {
+            Ok(()) if uploads.is_empty() => return POLL,
+            Ok(()) => Box::pin(self.copy_and_upload(&uploads)).await,
+            // A conflict means that the leader prunes one of the repositories.
+            Err(error) if uploads.is_empty() || error.is_conflict() => {
+                tracing::debug!(volume, %error, "a volume's backup cannot begin");
+                return BEGIN_RETRY;
+            }
+            Err(error) => Err(format!("another volume of the same pod cannot be backed up: {error}")),
+        };
+
+        let outcomes: Vec<_> = match snapshots {
+            Ok(snapshots) => snapshots.into_iter().map(Ok).collect(),
+            Err(error) => {
+                tracing::warn!(volume, error, "a volume's backup failed");
+                uploads.iter().map(|_| Err(error.clone())).collect()
+            }
+        };
+
+        let reports = uploads.iter().zip(outcomes).map(|(upload, outcome)| upload.remote.finish(&upload.job, outcome));
+        match futures::future::join_all(reports).await.into_iter().find_map(Result::err) {
+            Some(error) => {
+                tracing::warn!(volume, %error, "cannot report a volume's backup");
+                UNREPORTED_DELAY
+            }
+            None => POLL,
+        }
+    }
+
+    async fn begin(&self, volume: &str, uploads: &mut Vec<Upload>) -> Result<(), Error> {
+        let remote = Remote::new(&self.api, volume);
+        let Some(job) = remote.begin(false).await? else { return Ok(()) };
+        uploads.push(Upload { volume: volume.to_owned(), remote, job });
+
+        let mut companions = self.volumes.sharing_pods_with(volume);
+        companions.remove(volume);
+        for companion in companions {
+            let remote = Remote::new(&self.api, &companion);
+            if let Some(job) = remote.begin(true).await? {
+                uploads.push(Upload { volume: companion, remote, job });
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_and_upload(&self, uploads: &[Upload]) -> Result<Vec<Snapshot>, String> {
+        // Before any pod is paused.
+        quorate_restic::version(&self.api.env().clock).await.map_err(|error| error.to_string())?;
+
+        let ids: Vec<VolumeId> = uploads
+            .iter()
+            .map(|upload| VolumeId { name: upload.volume.clone(), generation: upload.job.generation })
+            .collect();
+        let copy = self.volumes.instant_copy(&ids).await.map_err(|error| error.to_string())?;
+
+        let mut snapshots = Vec::new();
+        for Upload { volume, remote, job } in uploads {
+            let path = copy.path(volume);
+            let bytes = blocking(move || size::measure(&path)).await.map_err(|error| error.to_string())?;
+            let id = remote.upload(job, &copy.path(volume)).await.map_err(|error| error.to_string())?;
+
+            tracing::info!(volume, snapshot = id, bytes, pause = ?copy.pause, "uploaded a volume's backup");
+            snapshots.push(Snapshot { id, bytes });
+        }
+        Ok(snapshots)
+    }
+}
