@@ -5,7 +5,7 @@
 //! ([`quantity`], [`time`], [`int_or_string`], [`selector`], [`cron`]), which nodes a pod may choose ([`placement`]) and what
 //! it takes there ([`requests`]), how a refusal is worded ([`status`], [`field`], [`validate`]), and of which release all of it is ([`level`]).
 //! Also the texts of a request that a stranger chooses: its path ([`route`]), its [`query`], a [`continuation`].
-//! And the format of a [`kubeconfig`], and how a [`condition`] is set.
+//! And the format of a [`kubeconfig`], and how a [`condition`] is set. Quorate's own routes, bodies and annotations are in [`quorate`].
 //!
 //! **What it does not know.** No I/O, no clock, no randomness, no async runtime, no storage, no HTTP. A time is
 //! something to parse and print, never something to read from the machine.
@@ -43,7 +43,6 @@ pub mod config_file;
 pub mod continuation;
 pub mod cron;
 pub mod duration;
-pub mod fencing;
 pub mod field;
 pub mod int_or_string;
 pub mod kubeconfig;
@@ -57,6 +56,7 @@ pub mod patch;
 pub mod placement;
 pub mod quantity;
 pub mod query;
+pub mod quorate;
 pub mod quota;
 pub mod quote;
 pub mod requests;

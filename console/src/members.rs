@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_env::{Clock, Env, Scope};
 use serde_json::json;
 use tokio::sync::watch;
@@ -17,7 +18,6 @@ use crate::quorum::{Outcome, Quorum};
 use crate::timeline::Timeline;
 use crate::{Error, cause, client};
 
-const STATUS_PATH: &str = "/quorate/v1/status";
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 const POLL_DEADLINE: Duration = Duration::from_secs(5);
 /// How often the answers are evaluated; silence has no event of its own.

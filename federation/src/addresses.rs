@@ -5,11 +5,11 @@
 
 use std::net::IpAddr;
 
+use quorate_api::quorate::routes::STATUS_PATH;
 use serde_json::Value;
 
 use crate::client::{Client, Error, items, text};
 
-const STATUS_PATH: &str = "/quorate/v1/status";
 const SLICE_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
 const SERVERS_MAX: usize = 16;
 

@@ -21,8 +21,6 @@ pub const KUBECONFIG_KEY: &str = "kubeconfig";
 pub const ALL: &str = "all";
 /// Keeps a Cluster whose `deletionPolicy` is `Delete` until its copies are deleted.
 pub const COPIES_FINALIZER: &str = "federation.quorate.io/delete-copies";
-/// A node sets this label to `true` if it enforces at-most-one Leases.
-pub(crate) const FENCING_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 pub(crate) const IDENTITY_PATH: &str = "/api/v1/namespaces/kube-system";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -125,7 +123,7 @@ pub(crate) struct Status {
     pub allocatable: Resources,
     /// What is allocatable and not requested by a pod.
     pub free: Resources,
-    /// The member has nodes, and all of them carry [`FENCING_LABEL`].
+    /// The member has nodes, and all of them carry [`FENCING_LABEL`](quorate_api::quorate::fencing::FENCING_LABEL).
     pub at_most_one: bool,
 }
 

@@ -6,15 +6,11 @@
 
 pub mod arbiter;
 
+use quorate_api::quorate::fencing::{DECISION_ANNOTATION, FENCING_LABEL, WORKLOAD_ANNOTATION};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, FENCING_LABEL};
+use crate::cluster::Cluster;
 
-/// On a pod: the workload, as `KIND/NAME`, whose Lease it needs. The Lease belongs to the workload rather than to the
-/// decision, so that it also holds when one Placement replaces another.
-pub const WORKLOAD_ANNOTATION: &str = quorate_api::fencing::WORKLOAD_ANNOTATION;
-/// On a pod: the `PlacementDecision` that says which cluster may hold the Lease.
-pub(crate) const DECISION_ANNOTATION: &str = quorate_api::fencing::DECISION_ANNOTATION;
 /// On a custom resource, set to "true": its operator runs no pods for it, so there is nothing to fence.
 pub(crate) const NO_PODS_ANNOTATION: &str = "federation.quorate.io/runs-no-pods";
 /// Where the built-in kinds, and custom resources that follow them, keep a pod template.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use quorate_api::fencing::{ANSWER_ANNOTATION, REQUEST_ANNOTATION};
+use quorate_api::quorate::fencing::{ANSWER_ANNOTATION, FENCING_LABEL, REQUEST_ANNOTATION, WORKLOAD_ANNOTATION};
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
 use serde::Deserialize;
@@ -21,8 +21,6 @@ use tokio::sync::Notify;
 
 use self::turns::Turns;
 use crate::client::{Client, Error, Resource, api_client, text};
-use crate::cluster::FENCING_LABEL;
-use crate::fencing::WORKLOAD_ANNOTATION;
 use crate::fencing::arbiter::{Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
 use crate::members::{MemberCluster, Registry};
 use crate::object::{self, Meta};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
+use quorate_api::quorate::federation::DRAIN_TAINT;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ use crate::client::{Client, Error, items, text};
 use crate::cluster::CLUSTERS;
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::listed;
-use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, DRAIN_TAINT, PLACEMENTS};
+use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, PLACEMENTS};
 use crate::propagate::preview;
 use crate::services::{EXPORTS, HOST_ANNOTATION, import_name};
 

@@ -29,8 +29,6 @@ pub const PLACEMENTS: Resource = Resource::new(API_VERSION, "placements", "Place
 pub const CLUSTER_PLACEMENTS: Resource = Resource::new(API_VERSION, "clusterplacements", "ClusterPlacement");
 pub(crate) const DECISIONS: Resource = Resource::new(API_VERSION, "placementdecisions", "PlacementDecision");
 
-/// The taint of a drained Cluster. It cannot be tolerated.
-pub const DRAIN_TAINT: &str = "federation.quorate.io/drain";
 /// Decisions see a paused Cluster with this `NoSchedule` taint. It is not stored.
 const PAUSE_TAINT: &str = "federation.quorate.io/paused";
 /// Each new value of this annotation on a Placement requests one rebalance.

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use quorate_api::fencing::{DECISION_ANNOTATION, WORKLOAD_ANNOTATION};
+use quorate_api::quorate::fencing::{DECISION_ANNOTATION, FENCING_LABEL, WORKLOAD_ANNOTATION};
 use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
 use quorate_node_network::events::{Level, Recorder};
@@ -32,8 +32,6 @@ use crate::config::{Config, RuntimeChoice};
 use crate::host::cgroup::Cgroups;
 use crate::proto;
 
-/// Set to `true` on a node that enforces Leases.
-pub(crate) const NODE_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 /// The variable in which a container finds its fencing token.
 pub(crate) const EPOCH_VARIABLE: &str = "QUORATE_FENCING_EPOCH";
 /// The longest value of those annotations: all pods of the node share one request.
@@ -115,7 +113,7 @@ impl Shared {
 
 /// Labels the node if it can enforce Leases, and only then, whatever labels it was configured with.
 pub(crate) async fn advertise(config: &mut Config, env: &Env) {
-    config.registration.labels.remove(NODE_LABEL);
+    config.registration.labels.remove(FENCING_LABEL);
     let enforces = if config.is_simulated() {
         config.runtime.simulated_machine.is_some()
     } else {
@@ -125,7 +123,7 @@ pub(crate) async fn advertise(config: &mut Config, env: &Env) {
                 .is_ok_and(|found| found.limits_processes())
     };
     if enforces {
-        config.registration.labels.insert(NODE_LABEL.to_owned(), "true".to_owned());
+        config.registration.labels.insert(FENCING_LABEL.to_owned(), "true".to_owned());
     }
 }
 

@@ -59,7 +59,7 @@ const READY_CREDIT: Duration = Duration::from_secs(30);
 const DECLARED_FEATURES: [&str; 4] = [
     "InPlacePodLevelResourcesVerticalScaling",
     "InPlacePodVerticalScalingInitContainers",
-    quorate_local_volumes::node::FEATURE,
+    quorate_api::quorate::volumes::node::FEATURE,
     "RestartAllContainersOnContainerExits",
 ];
 /// A plugin whose devices flap causes at most one report in this time.

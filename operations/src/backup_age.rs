@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use quorate_local_volumes::annotations;
-use quorate_local_volumes::volume::owner;
+use quorate_api::quorate::volumes::annotations;
+use quorate_api::quorate::volumes::volume::owner;
 use quorate_reflector::client::{Client, Resource, text};
 use quorate_restic::record::{Condition, Record};
 use serde::{Deserialize, Serialize};

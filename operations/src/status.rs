@@ -8,13 +8,13 @@ use anyhow::Context;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
 
 use crate::backup_age::Overview;
 use crate::table::table;
 
-const STATUS_PATH: &str = "/quorate/v1/status";
 /// How long each question may take: without a quorum some are never answered.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";

@@ -7,7 +7,7 @@ pub(crate) mod trash;
 
 use std::time::Duration;
 
-use quorate_local_volumes::{annotations, node, volume};
+use quorate_api::quorate::volumes::{annotations, node, volume};
 use quorate_reflector::client::{Resource, items, text};
 use serde_json::Value;
 

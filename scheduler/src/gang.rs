@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_api::quorate::scheduling::ROLE_MIN_COUNTS_ANNOTATION;
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
@@ -9,8 +10,6 @@ use crate::pod::PodInfo;
 
 /// On a pod.
 const ROLE: &str = "scheduling.quorate.io/role";
-/// On a PodGroup, as in `driver=1,executor=2`. The API server validates it.
-const ROLE_MIN_COUNTS: &str = "scheduling.quorate.io/role-min-counts";
 const TEMPLATE_HASH: &str = "pod-template-hash";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +51,7 @@ pub(crate) struct Lifetime {
 impl Rules {
     pub(crate) fn from_json(annotations: &Value, spec: &Value) -> Self {
         let min_count = spec["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(0);
-        let pairs = annotations[ROLE_MIN_COUNTS].as_str().unwrap_or_default().split(',');
+        let pairs = annotations[ROLE_MIN_COUNTS_ANNOTATION].as_str().unwrap_or_default().split(',');
         let pairs = pairs.filter_map(|pair| pair.split_once('='));
         Self {
             min_count: usize::try_from(min_count).unwrap_or(usize::MAX),
@@ -157,7 +156,7 @@ mod tests {
     /// Each letter is a pod of the controller with that name.
     fn need(min_count: usize, roles: &str, pods: [&str; 3]) -> (usize, String) {
         let spec = json!({"schedulingPolicy": {"gang": {"minCount": min_count}}});
-        let rules = Rules::from_json(&json!({ROLE_MIN_COUNTS: roles}), &spec);
+        let rules = Rules::from_json(&json!({ROLE_MIN_COUNTS_ANNOTATION: roles}), &spec);
         let members = pods.map(|all| all.chars().map(|c| Member::new(None, &c.to_string(), None)).collect::<Vec<_>>());
         let [bound, succeeded, waiting] = members.each_ref().map(|all| all.iter().collect::<Vec<_>>());
         let need = rules.need(&bound, &succeeded, &waiting);

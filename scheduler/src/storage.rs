@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_api::quorate::volumes::volume::PROVISIONER;
 use quorate_reflector::client::items;
 use serde_json::Value;
 
@@ -16,7 +17,6 @@ mod objects;
 /// On claims: the node that a provisioner is to create the volume for.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
-const LOCAL_PROVISIONER: &str = "quorate.io/local";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -167,7 +167,7 @@ impl Storage {
         let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) else { return false };
 
         // The built-in provisioner copies a volume only within its node.
-        let source = request.source.as_ref().filter(|_| class.provisioner == LOCAL_PROVISIONER);
+        let source = request.source.as_ref().filter(|_| class.provisioner == PROVISIONER);
         let source = source.and_then(|key| self.volume(&self.claims.get(key)?.volume));
         class.allows(node) && source.is_none_or(|volume| volume.is_reachable_from(node))
     }

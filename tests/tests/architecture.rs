@@ -77,10 +77,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         ("quorate-restic", BTreeSet::from(leaf)),
-        (
-            "quorate-volume-backups",
-            leaf.into_iter().chain(["quorate-backup", "quorate-local-volumes", "quorate-restic"]).collect(),
-        ),
+        ("quorate-volume-backups", leaf.into_iter().chain(["quorate-backup", "quorate-restic"]).collect()),
         ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         (
             "quorate-apiserver-encryption",
@@ -138,10 +135,6 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     ]);
     for user in ["quorate-operations", "quorate-control-plane-sim", "quorate"] {
         edges.get_mut(user).unwrap().extend(LAYERS);
-    }
-    edges.insert("quorate-local-volumes", BTreeSet::new());
-    for user in ["quorate-controllers", "quorate-node", "quorate-operations"] {
-        edges.get_mut(user).unwrap().insert("quorate-local-volumes");
     }
     let mut below =
         BTreeSet::from(["quorate-api", "quorate-cel", "quorate-validation", "quorate-env", "quorate-raft-store"]);
@@ -336,6 +329,19 @@ fn placement_decides_without_locks_clocks_or_requests() {
         for word in ["lock", "await", "clock", "Hub", "Link", "Store"] {
             assert!(!words.contains(word), "{} uses {word}", path.display());
         }
+    }
+}
+
+/// Tests spell the routes out, since they pin the wire.
+#[test]
+fn only_the_api_crate_spells_quorate_routes() {
+    let root = repository();
+    for path in rust_files().into_iter().filter(|path| !path.starts_with(root.join("api"))) {
+        let is_test = path.strip_prefix(&root).unwrap().to_string_lossy().contains("tests");
+        let text = std::fs::read_to_string(&path).unwrap();
+        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+
+        assert!(is_test || !product.contains("\"/quorate/v1"), "{}: use `quorate::routes`", path.display());
     }
 }
 

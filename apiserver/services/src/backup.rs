@@ -17,7 +17,6 @@ use quorate_env::{Clock, KeyedSemaphore};
 use quorate_raft_store::backup::Snapshot;
 use tokio::sync::OwnedSemaphorePermit;
 
-pub const SNAPSHOT_PATH: &str = "/quorate/v1/snapshot";
 /// How long a request waits for an earlier one of its tenant.
 const SHARE_WAIT: Duration = Duration::from_secs(20);
 /// A download that makes no progress for this long is broken off, and frees its share.

@@ -10,6 +10,7 @@ pub(crate) mod returning;
 use http::{Response, StatusCode};
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
+use quorate_api::quorate::join::{NodeAnswer, NodeRequest};
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_api::validate;
@@ -27,24 +28,10 @@ use quorate_apiserver_server::server::Server;
 use quorate_apiserver_server::verb::not_allowed;
 use quorate_apiserver_storage::{Home, Storage, stored_status};
 use quorate_raft_store::{Consistency, Figures, MemberStatus, Role, SealingStatus, Store, StoreStatus, zone_warning};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use member::MemberProcess;
 use reserved::Reserved;
-
-pub const JOIN_PATH: &str = "/quorate/v1/join";
-pub const MEMBERS_PATH: &str = "/quorate/v1/members";
-pub const STATUS_PATH: &str = "/quorate/v1/status";
-
-/// What a machine sends: its name, and requests for its two certificates.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct JoinRequest {
-    node: String,
-    client_csr: String,
-    serving_csr: String,
-}
 
 /// `POST /quorate/v1/join`, by the bearer of a bootstrap token; or by a node itself, whose certificates run out.
 pub(crate) async fn join(process: Option<&MemberProcess>, call: &mut Call) -> Result<Response<Body>, Status> {
@@ -60,7 +47,7 @@ pub(crate) async fn join(process: Option<&MemberProcess>, call: &mut Call) -> Re
     if let Ok(request) = serde_json::from_slice(&body) {
         return Box::pin(member::join(process, call, request)).await;
     }
-    let request: JoinRequest = serde_json::from_slice(&body).map_err(|_other| {
+    let request: NodeRequest = serde_json::from_slice(&body).map_err(|_other| {
         Status::bad_request("the body must be a JSON object with the texts node, clientCsr and servingCsr")
     })?;
     check_name(call, &request.node)?;
@@ -103,17 +90,17 @@ pub(crate) async fn join(process: Option<&MemberProcess>, call: &mut Call) -> Re
     let range = pod_cidr::reserve(server.storage(), &request.node).await?;
     let range = Ipv6Ranges::of(settings).map_or(range.into(), |ranges| ranges.first_of(range));
     tracing::info!(node = request.node, by = call.identity.user, %range, "node joined");
-    let answer = json!({
-        "ca": pki.cluster().pem(),
-        "clientCert": client,
-        "servingCert": serving,
-        "members": live_members(&server.storage().store().status()),
-        "podCidr": range.to_string(),
-        "clusterDns": settings.cluster_dns.to_string(),
-        "clusterDomain": settings.cluster_domain,
-        "serviceCidr": settings.service_cidr_of_nodes().to_string(),
-    });
-    Ok(respond::json(StatusCode::OK, &answer))
+    let answer = NodeAnswer {
+        ca: pki.cluster().pem().to_owned(),
+        client_cert: client,
+        serving_cert: serving,
+        members: live_members(&server.storage().store().status()).into_iter().map(str::to_owned).collect(),
+        pod_cidr: Some(range),
+        cluster_dns: settings.cluster_dns,
+        cluster_domain: settings.cluster_domain.clone(),
+        service_cidr: settings.service_cidr_of_nodes(),
+    };
+    Ok(respond::json(StatusCode::OK, &json!(answer)))
 }
 
 fn check_name(call: &Call, node: &str) -> Result<(), Status> {

@@ -1,53 +1,15 @@
 //! `POST /quorate/v1/members`: changes of who the members are, by whoever may do everything.
 
 use http::{Response, StatusCode};
+use quorate_api::quorate::members::Change;
 use quorate_api::status::{Reason, Status};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::attributes::Attributes;
 use quorate_apiserver_server::call::Call;
 use quorate_apiserver_server::respond;
 use quorate_raft_store::{MemberError, MemberId, Role, Store};
-use serde::Deserialize;
 
 use crate::join;
-
-/// Members are named; their addresses are those of their stores.
-#[derive(Debug, Deserialize)]
-#[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
-enum Change {
-    Add {
-        name: String,
-        address: String,
-        #[serde(default)]
-        learner: bool,
-    },
-    /// Lets one machine join as a member, if it shows what has this SHA-256 digest. `?tokenUid=` names the Secret of its
-    /// bootstrap token.
-    Invite {
-        digest: String,
-    },
-    Promote {
-        name: String,
-    },
-    Update {
-        name: String,
-        address: String,
-    },
-    Remove {
-        name: String,
-        #[serde(default)]
-        force: bool,
-    },
-    /// By a learner that has caught up.
-    Replace {
-        name: String,
-        by: String,
-    },
-    /// Hands leadership to this member. Only the leader can.
-    Transfer {
-        name: String,
-    },
-}
 
 /// Answers with what `GET /quorate/v1/status` would say then.
 pub(crate) async fn change(call: &mut Call) -> Result<Response<Body>, Status> {

@@ -18,6 +18,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::Response;
 use parking_lot::Mutex;
+use quorate_api::quorate::media_type::FEED;
 use quorate_api::resource::Verb;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
@@ -37,7 +38,6 @@ use follower::Feed;
 use journal::Cursor;
 use pacer::SnapshotPacer;
 
-const MEDIA_TYPE: &str = "application/vnd.quorate.feed";
 const NETWORK: &str = "networkfeed";
 const PEERS: &str = "peerfeed";
 /// A subscription ends after this plus up to as much again, as a watch does, so that it is authorized again.
@@ -101,7 +101,7 @@ pub(crate) fn handle(feeds: &Arc<NodeFeeds>, call: &mut Call) -> Result<Response
         drop(interruption);
         sender.end();
     });
-    let mut response = typed(body.holding(share), MEDIA_TYPE);
+    let mut response = typed(body.holding(share), FEED);
     // Frames are shared by all subscribers, and the journal bounds them.
     response.extensions_mut().insert(Charged);
     Ok(response)

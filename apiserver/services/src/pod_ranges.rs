@@ -12,8 +12,6 @@ use quorate_apiserver_server::respond;
 use quorate_apiserver_server::verb::not_allowed;
 use serde_json::{Value, json};
 
-pub(crate) const PATH: &str = "/quorate/v1/pod-ranges";
-
 pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     let server = &call.server;
     if call.parts.method == Method::POST {

@@ -4,6 +4,9 @@ use std::future::ready;
 use std::sync::Arc;
 
 use http::Method;
+use quorate_api::quorate::routes::{
+    HISTORY_PATH, JOIN_PATH, MEMBERS_PATH, POD_RANGES_PATH, SNAPSHOT_PATH, STATUS_PATH, UPGRADE_PATH,
+};
 use quorate_apiserver_server::call::routes::{Gate, Handler, PathRoute, Probes, ResourceRoute, Routes};
 
 use crate::backup::{self, SnapshotShares, history};
@@ -49,17 +52,9 @@ fn member_paths(process: Option<MemberProcess>) -> [PathRoute; 3] {
     let join = Handler::with_state(process, |process, call| Box::pin(join::join(process.as_ref(), call)));
 
     [
-        PathRoute {
-            gate: Gate::Open,
-            is_for_recovery: true,
-            is_listed: true,
-            ..PathRoute::new(join::STATUS_PATH, status)
-        },
-        PathRoute { gate: Gate::Open, is_listed: true, ..PathRoute::new(join::MEMBERS_PATH, members) },
-        PathRoute {
-            authenticate: Some(|call| Box::pin(returning::identify(call))),
-            ..PathRoute::new(join::JOIN_PATH, join)
-        },
+        PathRoute { gate: Gate::Open, is_for_recovery: true, is_listed: true, ..PathRoute::new(STATUS_PATH, status) },
+        PathRoute { gate: Gate::Open, is_listed: true, ..PathRoute::new(MEMBERS_PATH, members) },
+        PathRoute { authenticate: Some(|call| Box::pin(returning::identify(call))), ..PathRoute::new(JOIN_PATH, join) },
     ]
 }
 
@@ -74,9 +69,9 @@ fn backup_paths(source: Option<history::Source>) -> [PathRoute; 2] {
             gate: Gate::RolesLoaded,
             is_for_recovery: true,
             is_stream: true,
-            ..PathRoute::new(backup::SNAPSHOT_PATH, snapshot)
+            ..PathRoute::new(SNAPSHOT_PATH, snapshot)
         },
-        PathRoute { is_stream: true, ..PathRoute::new(history::PATH, history) },
+        PathRoute { is_stream: true, ..PathRoute::new(HISTORY_PATH, history) },
     ]
 }
 
@@ -84,7 +79,7 @@ fn administration_paths(upgrades: Option<upgrade::Handler>) -> [PathRoute; 2] {
     let upgrade = Handler::with_state(upgrades, |upgrades, call| Box::pin(upgrade::handle(upgrades.as_ref(), call)));
     let ranges = Handler::new(|call| Box::pin(pod_ranges::handle(call)));
 
-    [PathRoute::new(upgrade::PATH, upgrade), PathRoute::new(pod_ranges::PATH, ranges)]
+    [PathRoute::new(UPGRADE_PATH, upgrade), PathRoute::new(POD_RANGES_PATH, ranges)]
 }
 
 fn node_resources() -> [ResourceRoute; 3] {

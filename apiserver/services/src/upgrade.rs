@@ -13,8 +13,6 @@ use quorate_apiserver_server::respond;
 use quorate_apiserver_server::verb::not_allowed;
 use quorate_apiserver_storage::unavailable;
 
-pub const PATH: &str = "/quorate/v1/upgrade";
-
 #[derive(Debug)]
 pub struct Request {
     /// The node that has sent a GET. `None` for a POST, which only a user with all rights may send.

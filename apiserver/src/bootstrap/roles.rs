@@ -5,6 +5,7 @@
 #[cfg(test)]
 mod tests;
 
+use quorate_api::quorate::routes::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH, UPGRADE_PATH};
 use quorate_apiserver_auth::authorize::rule_table::{NODE, READ, RuleRow, named, on, urls};
 
 /// One default role.
@@ -312,14 +313,8 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
             EVENTS,
         ],
     ),
-    role("quorate:node-joiner", &[urls("post", quorate_apiserver_services::join::JOIN_PATH)]),
-    role(
-        "quorate:member-reader",
-        &[
-            urls("get", quorate_apiserver_services::join::MEMBERS_PATH),
-            urls("get", quorate_apiserver_services::join::STATUS_PATH),
-        ],
-    ),
-    role("quorate:upgrade-downloader", &[urls("get", quorate_apiserver_services::upgrade::PATH)]),
+    role("quorate:node-joiner", &[urls("post", JOIN_PATH)]),
+    role("quorate:member-reader", &[urls("get", MEMBERS_PATH), urls("get", STATUS_PATH)]),
+    role("quorate:upgrade-downloader", &[urls("get", UPGRADE_PATH)]),
     role("system:cluster-trust-bundle-discovery", &[on(READ, "certificates.k8s.io", "clustertrustbundles")]),
 ];

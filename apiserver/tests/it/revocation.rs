@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
+use quorate_api::quorate::routes::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_outbound::body::{Body, no_body};
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_registry::settings::Settings;
-use quorate_apiserver_services::join::{JOIN_PATH, MEMBERS_PATH, STATUS_PATH};
 use serde_json::{Value, json};
 
 use crate::identity::{Rooted, rooted_in};

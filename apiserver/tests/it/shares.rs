@@ -2,6 +2,7 @@
 
 use futures::FutureExt;
 use http::{Request, Response};
+use quorate_api::quorate::routes::HISTORY_PATH;
 use quorate_apiserver_admission::Plugins;
 use quorate_apiserver_outbound::body::{Body, no_body};
 use quorate_apiserver_pki::identity::Identity;
@@ -25,7 +26,7 @@ async fn a_namespace_gets_one_of_the_two_answers_from_history() {
     let history = Some(history::Source::new(|_question| std::future::pending().boxed()));
     let services = Services { history, ..Services::default() };
     let world = World::serving(services, ServerConfig::default(), StoreConfig::in_memory("m1")).await;
-    let path = format!("{}?namespace=a&at=2026-01-01T00:00:00Z", history::PATH);
+    let path = format!("{HISTORY_PATH}?namespace=a&at=2026-01-01T00:00:00Z");
 
     let mut answers = Vec::new();
     for (namespace, name) in [("a", "one"), ("a", "two"), ("b", "one")] {

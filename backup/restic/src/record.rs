@@ -1,6 +1,7 @@
 //! What the API's objects say about a volume's backups.
 
 use jiff::Timestamp;
+use quorate_api::quorate::volumes::volume::BACKUPS;
 use quorate_reflector::client::{items, text};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -9,12 +10,6 @@ use serde_json::Value;
 pub const INTERVAL: &str = "volumes.quorate.io/backup-interval";
 /// On a claim: `false` opts out of the class's interval.
 pub const ENABLED: &str = "volumes.quorate.io/backup";
-/// On a PersistentVolume: each new value asks for one backup.
-pub const REQUEST: &str = "volumes.quorate.io/backup-request";
-/// On a PersistentVolume: its [`Record`].
-pub const RECORD: &str = "volumes.quorate.io/backups";
-/// On a Node: the volumes that it should back up, separated by commas, the most urgent first.
-pub const DUE: &str = "volumes.quorate.io/backups-due";
 /// The type of a claim's [`Condition`].
 pub const CONDITION: &str = "BackedUp";
 
@@ -48,7 +43,7 @@ pub struct Backup {
     pub repository: String,
     /// The disk space that the volume took.
     pub bytes: u64,
-    /// The value of [`REQUEST`] when it began.
+    /// The value of the volume's backup request when it began.
     pub request: String,
 }
 
@@ -78,7 +73,7 @@ pub struct Upload {
 impl Record {
     /// An unreadable record counts as empty: the catalog in the bucket decides what is restored and removed.
     pub fn of(volume: &Value) -> Self {
-        let annotation = volume["metadata"]["annotations"][RECORD].as_str();
+        let annotation = volume["metadata"]["annotations"][BACKUPS].as_str();
         annotation.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 }
@@ -128,7 +123,7 @@ mod tests {
     #[test]
     fn the_golden_record_opens_with_all_its_fields() {
         let golden = include_str!("../golden/record.json");
-        let record = Record::of(&json!({"metadata": {"annotations": {RECORD: golden}}}));
+        let record = Record::of(&json!({"metadata": {"annotations": {"volumes.quorate.io/backups": golden}}}));
 
         assert_eq!(json!(record), serde_json::from_str::<Value>(golden).unwrap());
     }

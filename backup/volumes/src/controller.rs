@@ -9,10 +9,11 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Api;
+use quorate_api::quorate::volumes::node::BACKUPS_DUE;
 use quorate_reflector::client::{Client, Error, Request};
 use quorate_reflector::{Cache, Retry, Watch, key};
 use quorate_restic::protocol::{BEGIN, FINISH, GROUP, LOCATE, PROXY, RESOURCE};
-use quorate_restic::record::{CONDITION, Condition, DUE, INTERVAL, Record};
+use quorate_restic::record::{CONDITION, Condition, INTERVAL, Record};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
@@ -189,7 +190,7 @@ impl Controller<'_> {
                 continue;
             }
 
-            let patch = json!({"metadata": {"annotations": {DUE: (!list.is_empty()).then_some(&list)}}});
+            let patch = json!({"metadata": {"annotations": {BACKUPS_DUE: (!list.is_empty()).then_some(&list)}}});
             match self.leader.api.patch(&NODES.path("", &node), &patch).await {
                 Err(error) if !error.is_not_found() => tracing::debug!(node, %error, "cannot ask a node for backups"),
                 _ => drop(published.insert(node, list)),

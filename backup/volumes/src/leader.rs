@@ -6,9 +6,10 @@ use std::sync::Arc;
 use anyhow::Context;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use quorate_api::quorate::volumes::volume::BACKUPS;
 use quorate_backup::{Offsite, VolumeBucket};
 use quorate_reflector::client::{Client, Error, Request, Resource, text};
-use quorate_restic::record::{Failure, INTERVAL, RECORD};
+use quorate_restic::record::{Failure, INTERVAL};
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -103,7 +104,7 @@ impl Leader {
                 return Ok(());
             }
 
-            let annotations = json!({RECORD: json!(volume.record).to_string()});
+            let annotations = json!({BACKUPS: json!(volume.record).to_string()});
             let patch = json!({"metadata": {"resourceVersion": volume.version, "annotations": annotations}});
             match self.api.patch(&VOLUMES.path("", name), &patch).await {
                 Err(error) if error.is_conflict() => {}

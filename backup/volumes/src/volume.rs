@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate_local_volumes::volume::{Fill, PROVISIONER, generation, owner};
+use quorate_api::quorate::volumes::volume::{BACKUP_REQUEST, Fill, PROVISIONER, generation, owner};
 use quorate_reflector::client::text;
-use quorate_restic::record::{Condition, ENABLED, INTERVAL, REQUEST, Record};
+use quorate_restic::record::{Condition, ENABLED, INTERVAL, Record};
 use serde_json::Value;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub(crate) fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 impl Volume {
     pub(crate) fn read(object: &Value) -> Self {
         let field = |pointer| text(object, pointer).to_owned();
-        let annotations = quorate_local_volumes::annotations(object);
+        let annotations = quorate_api::quorate::volumes::annotations(object);
 
         Self {
             name: field("/metadata/name"),
@@ -64,7 +64,7 @@ impl Volume {
             claim_namespace: field("/spec/claimRef/namespace"),
             claim_name: field("/spec/claimRef/name"),
             claim_uid: field("/spec/claimRef/uid"),
-            request: annotation(object, REQUEST).unwrap_or_default().to_owned(),
+            request: annotation(object, BACKUP_REQUEST).unwrap_or_default().to_owned(),
             record: Record::of(object),
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use quorate_api::quorate::node::RUN_SECONDS_ANNOTATION;
 use quorate_env::Random;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -81,7 +82,7 @@ impl Job {
         let container = json!({"name": "rank", "image": "busybox:1", "resources": {"limits": devices}});
         let labels = json!({"trace": run});
         let template = json!({
-            "metadata": {"labels": labels, "annotations": {"simulated.quorate.io/run-seconds": self.seconds.to_string()}},
+            "metadata": {"labels": labels, "annotations": {RUN_SECONDS_ANNOTATION: self.seconds.to_string()}},
             "spec": {
                 "restartPolicy": "Never", "activeDeadlineSeconds": self.seconds * 2, "terminationGracePeriodSeconds": 1,
                 "containers": [container],

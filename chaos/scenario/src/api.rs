@@ -13,7 +13,6 @@ use quorate_reflector::client::{Client, Error, Pages, Request, items};
 use serde_json::Value;
 use tokio::runtime::Handle;
 
-pub(crate) const STATUS_PATH: &str = "/quorate/v1/status";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
 const PAGE_SIZE: usize = 500;

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread::Scope;
 use std::time::Duration;
 
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
 use quorate_reflector::client::{Request, items, text};
 use serde_json::Value;
 
-use crate::api::{self, STATUS_PATH, is_ready};
+use crate::api::{self, is_ready};
 use crate::recording::{Lane, Leadership, State, note_change};
 use crate::spec::expectation::Expectation;
 use crate::spec::topology::Role;

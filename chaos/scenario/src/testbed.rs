@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use parking_lot::Mutex;
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_lab::await_until::await_until;
 use quorate_lab::clock::ProcessClock;
 use quorate_lab::disk;
@@ -23,7 +24,7 @@ use tokio::runtime::Handle;
 
 use self::disks::Disks;
 pub(crate) use self::machine::{Avoided, Machine};
-use crate::api::{self, Api, STATUS_PATH, is_ready, tolerate};
+use crate::api::{self, Api, is_ready, tolerate};
 use crate::spec::Scenario;
 use crate::spec::step::{Action, faults};
 use crate::spec::topology::{Role, Topology};

@@ -4,10 +4,9 @@ use http::header::CONTENT_TYPE;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use kube::client::{Body, ConfigExt};
+use quorate_api::quorate::media_type::RENEWALS;
 use tower::{BoxError, ServiceBuilder, ServiceExt};
 
-/// The type of a request that carries a node's renewals for half an hour.
-const RENEWALS: &str = "application/vnd.quorate.renewals";
 /// A member allows 1,000.
 const STREAMS_PER_CONNECTION: usize = 500;
 

@@ -5,6 +5,8 @@ mod token;
 use std::net::SocketAddr;
 
 use anyhow::{Context, bail};
+use quorate_api::quorate::members::Change;
+use quorate_api::quorate::routes::MEMBERS_PATH;
 use quorate_env::{Clock, Env};
 use quorate_operations::status::{self, Member, Status};
 use serde_json::{Value, json};
@@ -12,8 +14,6 @@ use serde_json::{Value, json};
 use crate::command::{self};
 use crate::flags;
 use crate::flags::commands::{Client, Member as Words, Output};
-
-const MEMBERS_PATH: &str = "/quorate/v1/members";
 
 pub(crate) fn run(words: &Words) -> anyhow::Result<()> {
     command::block_on(async {
@@ -32,20 +32,20 @@ pub(crate) fn run(words: &Words) -> anyhow::Result<()> {
             }
             Words::Join(flags) => token::join(flags, &Env::real()).await?,
             Words::Promote { client, name } => {
-                change(client, &json!({"action": "promote", "name": name})).await?;
+                change(client, &json!(Change::Promote { name: name.clone() })).await?;
                 format!("member {name} is now a voting member\n")
             }
             Words::Update { client, name, peer } => {
                 let address = flags::address("--peer", peer)?;
-                change(client, &json!({"action": "update", "name": name, "address": address})).await?;
+                change(client, &json!(Change::Update { name: name.clone(), address: address.clone() })).await?;
                 format!("member {name} now has the peer address {address}\n")
             }
             Words::Remove { client, name, force } => {
-                change(client, &json!({"action": "remove", "name": name, "force": force})).await?;
+                change(client, &json!(Change::Remove { name: name.clone(), force: *force })).await?;
                 format!("member {name} is removed; if it is running, it exits by itself\n")
             }
             Words::Replace { client, name, with: Some(by) } => {
-                change(client, &json!({"action": "replace", "name": name, "by": by})).await?;
+                change(client, &json!(Change::Replace { name: name.clone(), by: by.clone() })).await?;
                 format!("member {by} has replaced {name}\n")
             }
             Words::Replace { client, name, with: None } => renew(client, name).await?,
@@ -64,7 +64,7 @@ async fn change(client: &Client, change: &Value) -> anyhow::Result<Status> {
 async fn add(client: &Client, name: &str, peer: &str, learner: bool) -> anyhow::Result<String> {
     flags::name("NAME", name)?;
     let address = flags::address("--peer", peer)?;
-    let add = json!({"action": "add", "name": name, "address": address, "learner": learner});
+    let add = json!(Change::Add { name: name.to_owned(), address: address.clone(), learner });
     let status = change(client, &add).await?;
     Ok(format!("member {name} is added; {}", how_to_start(name, &address, &status.members)))
 }

@@ -1,14 +1,13 @@
 //! `quorate pod-ranges`: the ranges from which nodes get their pods' addresses.
 
 use clap::Subcommand;
+use quorate_api::quorate::routes::POD_RANGES_PATH;
 use quorate_env::Env;
 use quorate_reflector::client::{self, Request, items, text};
 use serde_json::Value;
 
 use crate::command;
 use crate::flags::commands::{Client, Output};
-
-const PATH: &str = "/quorate/v1/pod-ranges";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodRanges {
@@ -29,9 +28,9 @@ pub(crate) enum PodRanges {
 
 pub(crate) fn run(task: &PodRanges) -> anyhow::Result<()> {
     let (flags, request) = match task {
-        PodRanges::List { client } => (client, Request::get(PATH)),
+        PodRanges::List { client } => (client, Request::get(POD_RANGES_PATH)),
         PodRanges::Add { range, client } => {
-            (client, Request::post(PATH, &Value::Null).query("cidr", &range.to_string()))
+            (client, Request::post(POD_RANGES_PATH, &Value::Null).query("cidr", &range.to_string()))
         }
     };
     command::block_on(async {

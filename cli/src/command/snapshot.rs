@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use futures::AsyncReadExt;
+use quorate_api::quorate::routes::SNAPSHOT_PATH;
 use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
-use quorate_apiserver_services::backup::SNAPSHOT_PATH;
 use quorate_env::Env;
 use quorate_operations::migration::{etcd_snapshot, export, import};
 use quorate_operations::rehearsal::{self, Rehearsal};

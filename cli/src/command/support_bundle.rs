@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_apiserver_pki::write_private;
 use quorate_env::Env;
 use quorate_operations::redact::Redactor;
@@ -23,7 +24,7 @@ use crate::process::version;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const MAX_LOG_BYTES: u64 = 2 << 20;
-const PAGES: [&str; 4] = ["/quorate/v1/status", "/readyz?verbose", "/flagz", "/metrics"];
+const PAGES: [&str; 4] = [STATUS_PATH, "/readyz?verbose", "/flagz", "/metrics"];
 /// Each list with the fields that are kept of its items.
 const LISTS: [(&str, &[&str]); 3] = [
     (

@@ -1,5 +1,6 @@
 //! etcd's API of a control plane's member, on a port of its own: keys apart from all that the API server keeps.
 
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_apiserver_services::join;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
@@ -9,7 +10,7 @@ use quorate_raft_store_server::{self as store_server, Listening, StatusRoute};
 use crate::process::shutdown;
 use crate::run::control_plane::report_unfinished;
 
-pub(crate) const STATUS: StatusRoute = StatusRoute { path: join::STATUS_PATH, answer: join::store_answer };
+pub(crate) const STATUS: StatusRoute = StatusRoute { path: STATUS_PATH, answer: join::store_answer };
 
 /// What is served, while it is.
 pub(crate) struct EtcdApi {

@@ -1,5 +1,6 @@
 //! The rows of a hub's kinds.
 
+use quorate_api::quorate::federation::{CLUSTER_KEY, DRAIN_TAINT};
 use serde_json::{Value, json};
 
 use super::{amounts, condition, holds, items, message, number, row, text};
@@ -9,7 +10,7 @@ pub(crate) const SOURCE_LABEL: &str = "multicluster.kubernetes.io/source-cluster
 
 pub(crate) fn cluster(cluster: &Value) -> Value {
     let (ready, condition) = (holds(cluster, "Ready"), condition(cluster, "Ready"));
-    let is_drained = items(cluster, "/spec/taints").iter().any(|taint| taint["key"] == "federation.quorate.io/drain");
+    let is_drained = items(cluster, "/spec/taints").iter().any(|taint| taint["key"] == DRAIN_TAINT);
     let status = match (ready, is_drained) {
         (false, _) => condition["reason"].as_str().unwrap_or("Pending"),
         (true, true) => "Drained",
@@ -64,7 +65,7 @@ pub(crate) fn route(slice: &Value) -> Value {
     json!({
         "namespace": text(metadata, "/namespace"),
         "name": text(metadata, "/labels/multicluster.kubernetes.io~1service-name"),
-        "from": text(metadata, "/annotations/federation.quorate.io~1cluster"),
+        "from": text(&metadata["annotations"][CLUSTER_KEY], ""),
         "to": metadata["labels"][SOURCE_LABEL],
         "ports": items(slice, "/ports").iter().map(|port| text(port, "/name")).collect::<Value>(),
         "inUse": endpoints.iter().filter(|endpoint| endpoint["conditions"]["ready"] == true).count(),

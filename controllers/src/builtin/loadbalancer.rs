@@ -10,6 +10,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use quorate_api::int_or_string::IntOrString;
 use quorate_api::name::ObjectKey;
+use quorate_api::quorate::network::{VXLAN_PORT_LABEL, WIREGUARD_KEYS_ANNOTATION};
 use serde_json::{Value, json};
 
 use super::reference;
@@ -31,10 +32,6 @@ const RESERVED: [(&str, i32); 6] =
     [("TCP", 22), ("TCP", 2379), ("TCP", 2380), ("TCP", 6443), ("TCP", 10250), ("UDP", 8472)];
 /// Reserved only while a node uses it, because Services of earlier releases may have this port.
 const WIREGUARD_PORT: (&str, i32) = ("UDP", 51871);
-/// On a Node that has WireGuard tunnels, to its own cluster or to others.
-const WIREGUARD_KEYS_ANNOTATION: &str = "quorate.io/wireguard-keys";
-/// On a Node: the UDP port of its VXLAN device, if that is not the default.
-const VXLAN_PORT_LABEL: &str = "quorate.io/vxlan-port";
 const NODE_PORTS: std::ops::RangeInclusive<i32> = 30_000..=32_767;
 
 pub(crate) fn controller() -> Pure {

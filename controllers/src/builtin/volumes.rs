@@ -3,7 +3,7 @@
 //! Each module is a controller of its own. They meet in upstream's fields and annotations, so that an external
 //! provisioner or attacher can take the place of any of them.
 
-use quorate_local_volumes::volume::{
+use quorate_api::quorate::volumes::volume::{
     FINALIZER as LOCAL_FINALIZER, NODE as LOCAL_NODE, PROVISIONER as LOCAL_PROVISIONER,
 };
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ const LOCAL_ACCOUNT: &str = "local-volume-provisioner";
 
 fn answers_requests(node: &Node) -> bool {
     let features = node.status.declared_features.iter().map(String::as_str);
-    quorate_local_volumes::node::answers_requests(node.annotations(), features)
+    quorate_api::quorate::volumes::node::answers_requests(node.annotations(), features)
 }
 
 /// `NAMESPACE/NAME`

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_api::quorate::fencing::FENCING_LABEL;
 use quorate_api::requests::{self, CPU, MEMORY, PODS, Resources};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use super::link::Link;
 use super::report::Observed;
 use crate::client::{Client, Resource, items, text};
-use crate::cluster::FENCING_LABEL;
 use crate::object::{self, Meta};
 use crate::placement::nodes::{self, Taint, Traits};
 use crate::watcher::{self, Event, Key, Source};

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use quorate_api::quorate::federation::DRAIN_TAINT;
+
+use super::PAUSE_TAINT;
 use super::ring::Ring;
-use super::{DRAIN_TAINT, PAUSE_TAINT};
 use crate::cluster::{Cluster, Taint, TaintEffect};
 
 /// How long a cluster must be reachable without a break before an automatic failback.

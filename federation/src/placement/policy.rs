@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::quorate::federation::DRAIN_TAINT;
 use quorate_api::selector::{LabelSelector, Labels};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::behaviour::Behaviour;
 use super::fleet::Candidate;
-use super::{CLUSTER_PLACEMENTS, DRAIN_TAINT, PAUSE_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
+use super::{CLUSTER_PLACEMENTS, PAUSE_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
 use crate::client::{Resource, text};
 use crate::cluster::{Taint, TaintEffect};
 use crate::object::Meta;

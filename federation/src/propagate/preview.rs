@@ -7,6 +7,7 @@ mod members;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use quorate_api::quorate::federation::DRAIN_TAINT;
 use serde_json::{Value, json};
 
 use self::members::Existing;
@@ -27,7 +28,7 @@ use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Fleet, Health};
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::{Record, Stateful};
-use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION};
+use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, PLACEMENTS, REBALANCE_ANNOTATION};
 
 const BOTH_RUN: &str = "holds data; both copies run";
 

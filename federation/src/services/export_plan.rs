@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use quorate_api::quorate::network::NODE_PORT_RANGES_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::changes::{self, Changes, Condition, named, owned_metadata};
@@ -21,8 +22,6 @@ use crate::client::items;
 use crate::object;
 use crate::watcher::Key;
 
-/// Makes Quorate's service proxy drop connections to the Service's node ports from any other source.
-const SOURCE_RANGES_ANNOTATION: &str = "quorate.io/node-port-source-ranges";
 /// Remote pods in one ClusterSetService, shared equally among its exports.
 const MAX_REMOTE_PODS: usize = 5000;
 
@@ -261,7 +260,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
     let port = |port: &Value| json!({ "name": port["name"], "protocol": port["protocol"], "port": port["port"], "targetPort": port["targetPort"] });
     let ranges: BTreeSet<&str> = record.admitted.values().flatten().map(String::as_str).collect();
     let mut metadata = owned_metadata(&name, owner);
-    metadata["annotations"][SOURCE_RANGES_ANNOTATION] = json!(Vec::from_iter(ranges).join(","));
+    metadata["annotations"][NODE_PORT_RANGES_ANNOTATION] = json!(Vec::from_iter(ranges).join(","));
     let gateway = json!({
         "type": "NodePort",
         "ipFamilies": [family],

@@ -5,6 +5,7 @@ mod backends;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use quorate_api::quorate::network::{ENDPOINT_WEIGHT_ANNOTATION, SOURCE_CLUSTERS_ANNOTATION};
 use serde_json::{Value, json};
 
 use super::changes::{self, Changes, Condition, named, owned_metadata};
@@ -21,10 +22,6 @@ use crate::watcher::Key;
 /// Endpoints of one export that are probed. The others are up while any of these is.
 pub(super) const MAX_PROBED: usize = 16;
 const SOURCE_CLUSTER_LABEL: &str = "multicluster.kubernetes.io/source-cluster";
-/// On an EndpointSlice: the weight of each of its endpoints in Quorate's service proxy, where the default is 1.
-const WEIGHT_ANNOTATION: &str = "quorate.io/endpoint-weight";
-/// On a Service: source ranges by cluster, from which nodes resolve the NetworkPolicies of its namespace.
-const SOURCES_ANNOTATION: &str = "quorate.io/source-clusters";
 
 #[derive(Debug)]
 pub(super) struct Observed<'a> {
@@ -104,7 +101,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
     spec["clusterIP"] = if merged.headless { json!("None") } else { json!(ip) };
     let mut metadata = owned_metadata(&derived_name, owner);
     if !observed.record.sources.is_empty() {
-        metadata["annotations"][SOURCES_ANNOTATION] = json!(json!(observed.record.sources).to_string());
+        metadata["annotations"][SOURCE_CLUSTERS_ANNOTATION] = json!(json!(observed.record.sources).to_string());
     }
     changes.ensure(&SERVICES, derived, json!({ "metadata": metadata, "spec": spec }));
     changes.ensure(&IMPORTS, observed.import, service_import(&merged, ip, owner));
@@ -322,7 +319,7 @@ fn slices_for(sources: &[Source<'_>], merged: &Properties, reaches: &[Reach<'_>]
                     "multicluster.kubernetes.io/service-name": name(owner),
                     SOURCE_CLUSTER_LABEL: cluster,
                 });
-                metadata["annotations"] = json!({ WEIGHT_ANNOTATION: weight });
+                metadata["annotations"] = json!({ ENDPOINT_WEIGHT_ANNOTATION: weight });
                 slices.push(changes::slice(metadata, merged.family, &ports, &mut group.endpoints.iter().zip(rotation)));
             }
         }

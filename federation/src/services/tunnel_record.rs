@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
+use quorate_api::quorate::network::{
+    WIREGUARD_KEYS_ANNOTATION, WIREGUARD_NETWORKS_ANNOTATION, WIREGUARD_PEERS_ANNOTATION,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -14,11 +17,6 @@ use super::model::{Group, ipv4};
 use crate::client::{items, text};
 use crate::watcher::Key;
 
-pub(super) const ANNOTATION: &str = "federation.quorate.io/wireguard-peers";
-/// On a Node: its public key, and after a comma the next one while it rotates.
-const KEYS_ANNOTATION: &str = "quorate.io/wireguard-keys";
-/// On a Node with a key: the networks that it has routes to, with commas.
-const NETWORKS_ANNOTATION: &str = "quorate.io/wireguard-local-networks";
 const MAX_NETWORKS: usize = 32;
 const NODE_CONDITION: &str = "WireGuardReady";
 /// Two keys in base64, and a comma.
@@ -42,12 +40,13 @@ pub(super) struct Published {
 
 impl Published {
     pub(super) fn of(node: &Value) -> Self {
-        let keys = node["metadata"]["annotations"][KEYS_ANNOTATION].as_str().filter(|it| it.len() <= MAX_KEYS_BYTES);
+        let keys =
+            node["metadata"]["annotations"][WIREGUARD_KEYS_ANNOTATION].as_str().filter(|it| it.len() <= MAX_KEYS_BYTES);
         let condition = items(node, "/status/conditions").iter().find(|it| it["type"] == NODE_CONDITION).map(|it| {
             let cut = |field, most| text(it, field).chars().take(most).collect();
             (it["status"] == "True", cut("/reason", MAX_REASON_CHARS), cut("/message", MAX_MESSAGE_CHARS))
         });
-        let networks = node["metadata"]["annotations"][NETWORKS_ANNOTATION].as_str().unwrap_or_default();
+        let networks = node["metadata"]["annotations"][WIREGUARD_NETWORKS_ANNOTATION].as_str().unwrap_or_default();
         let networks = networks.split(',').take(MAX_NETWORKS).filter_map(|it| it.parse().ok()).collect();
         Self { keys: keys.unwrap_or_default().to_owned(), networks, condition }
     }
@@ -106,7 +105,7 @@ pub(super) struct Peer {
 impl TunnelRecord {
     /// A missing or damaged record has no peers.
     pub(super) fn of(slice: Option<&Value>) -> Self {
-        let annotation = slice.and_then(|slice| slice["metadata"]["annotations"][ANNOTATION].as_str());
+        let annotation = slice.and_then(|slice| slice["metadata"]["annotations"][WIREGUARD_PEERS_ANNOTATION].as_str());
         annotation.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 

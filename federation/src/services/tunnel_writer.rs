@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_api::quorate::network::WIREGUARD_PEERS_ANNOTATION;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use super::changes::{Changes, Condition};
 use super::directory::Directory;
 use super::mirror::{Index, Mirror};
 use super::tunnel_plan::{self, CONDITION};
-use super::tunnel_record::{ANNOTATION, TunnelRecord, key};
+use super::tunnel_record::{TunnelRecord, key};
 use super::worker::Worker;
 use super::{MANAGER, SERVICE_LABEL, SLICES};
 use crate::client::{self, Client, Error};
@@ -70,7 +71,8 @@ impl TunnelWriter {
         let (mut changes, stored) = (Changes::new(&key()), stored.get(&key()));
         match record {
             Some(record) => {
-                let metadata = json!({"name": key().1, "annotations": {ANNOTATION: json!(record).to_string()}});
+                let metadata =
+                    json!({"name": key().1, "annotations": {WIREGUARD_PEERS_ANNOTATION: json!(record).to_string()}});
                 changes.ensure(&SLICES, stored.as_deref(), json!({"metadata": metadata, "addressType": "IPv4"}));
             }
             None => changes.remove(&SLICES, stored.as_deref()),

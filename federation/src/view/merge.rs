@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use quorate_api::quorate::federation::CLUSTER_KEY;
 use serde_json::{Value, json};
 
-use super::request::{CLUSTER_KEY, encode_revisions};
+use super::request::encode_revisions;
 use crate::client::{items, text};
 use crate::watcher::{self, Key};
 

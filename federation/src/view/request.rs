@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use quorate_api::query::Query;
+use quorate_api::quorate::federation::CLUSTER_KEY;
 use quorate_api::route::RequestInfo;
 
 use crate::client::escape;
 use crate::members::MemberCluster;
-
-/// Names an object's member: as an annotation on every object in the view, and as a term of a label selector.
-pub(super) const CLUSTER_KEY: &str = "federation.quorate.io/cluster";
 
 /// The resource version of a merged list: that of each member.
 pub(super) type Revisions = BTreeMap<String, String>;

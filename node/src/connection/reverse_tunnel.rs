@@ -19,6 +19,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use kube::api::{Api, Patch, PatchParams};
 use parking_lot::Mutex;
+use quorate_api::quorate::network::REVERSE_TUNNEL_ANNOTATION;
 use quorate_env::{Backoff, Env, Scope};
 use quorate_net::Executor;
 use serde_json::json;
@@ -34,8 +35,6 @@ use crate::connection::own_node::OwnNode;
 
 const PATH: &str = "/apis/network.quorate.io/v1/nodetunnels";
 const PROTOCOL: &str = "quorate-node-tunnel.v1";
-/// Members look for a tunnel only if the Node has this.
-const ANNOTATION: &str = "network.quorate.io/reverse-tunnel";
 
 /// A reachable node gets a missing address into its certificate within this time.
 const DETECTION_DELAY: Duration = Duration::from_secs(5);
@@ -214,10 +213,10 @@ async fn forward(
 }
 
 fn is_announced(node: &Node) -> bool {
-    node.annotations().contains_key(ANNOTATION)
+    node.annotations().contains_key(REVERSE_TUNNEL_ANNOTATION)
 }
 
-/// Keeps [`ANNOTATION`] on the Node exactly while the tunnel is wanted.
+/// Keeps [`REVERSE_TUNNEL_ANNOTATION`] on the Node exactly while the tunnel is wanted.
 async fn announce(mut wanted: watch::Receiver<bool>, mut node: OwnNode, client: kube::Client, env: &Env) {
     let api: Api<Node> = Api::all(client);
 
@@ -232,11 +231,13 @@ async fn announce(mut wanted: watch::Receiver<bool>, mut node: OwnNode, client: 
             }
         };
 
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {ANNOTATION: is_wanted.then_some("true")}}}));
+        let patch = Patch::Merge(
+            json!({"metadata": {"annotations": {REVERSE_TUNNEL_ANNOTATION: is_wanted.then_some("true")}}}),
+        );
         let name = outdated.name_any();
         let written = env.clock.timeout(REQUEST_TIMEOUT, api.patch(&name, &PatchParams::default(), &patch)).await;
         if let Ok(Err(error)) = written {
-            tracing::warn!(%error, "cannot update the Node's annotation {ANNOTATION}; retrying");
+            tracing::warn!(%error, "cannot update the Node's annotation {REVERSE_TUNNEL_ANNOTATION}; retrying");
         }
         env.clock.sleep(RETRY_MAX).await;
     }

@@ -20,6 +20,8 @@ use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use kube::client::Body;
 use parking_lot::Mutex;
+use quorate_api::quorate::media_type::RENEWALS;
+use quorate_api::quorate::routes::MEMBERS_PATH;
 use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
 use rustls::ClientConfig;
@@ -34,11 +36,8 @@ use crate::connection::balancer::pool::Pool;
 const CONNECTION_WAIT: Duration = Duration::from_secs(2);
 /// A request without an answer for this long has the member probed.
 const SLOW: Duration = Duration::from_secs(1);
-const MEMBERS_PATH: &str = "/quorate/v1/members";
 /// They return together, or a node would send traffic to new pods that its policies do not know yet.
 const FEEDS: [&str; 2] = ["/networkfeed", "/peerfeed"];
-/// The media type of a stream of Lease renewals, and of its answers.
-pub(crate) const RENEWALS: &str = "application/vnd.quorate.renewals";
 /// On a probe's answer and on that of [`MEMBERS_PATH`]: equal while the latter would be.
 const MEMBERS_DIGEST: HeaderName = HeaderName::from_static("quorate-members-digest");
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, Patch, PatchParams};
-use quorate_api::fencing::{ANSWER_ANNOTATION, REQUEST_ANNOTATION};
+use quorate_api::quorate::fencing::{ANSWER_ANNOTATION, FENCING_LABEL, REQUEST_ANNOTATION};
 use serde_json::json;
 
-use super::{NODE_LABEL, Shared};
+use super::Shared;
 
 const NAMESPACE: &str = "kube-node-lease";
 /// A call that hangs on a dead API server must leave time for another one.
@@ -35,7 +35,7 @@ pub(super) async fn run(shared: Arc<Shared>, client: kube::Client, node: String)
             Some(left) if left.is_zero() => {
                 poll = POLL_FIRST;
                 let request = json!(shared.state.lock().holder.request(shared.boottime())).to_string();
-                let metadata = json!({"labels": {NODE_LABEL: "true"}, "annotations": {REQUEST_ANNOTATION: request}});
+                let metadata = json!({"labels": {FENCING_LABEL: "true"}, "annotations": {REQUEST_ANNOTATION: request}});
                 let patch = Patch::Merge(json!({"metadata": metadata}));
                 clock.timeout(CALL_TIMEOUT, Box::pin(api.patch(&node, &PatchParams::default(), &patch))).await
             }

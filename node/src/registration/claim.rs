@@ -16,6 +16,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use parking_lot::Mutex;
+use quorate_api::quorate::node::CERTIFICATE_EXPIRY_ANNOTATION;
 use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Env, Scope, blocking};
 use quorate_node_network::events::{Level, Recorder, node_reference};
@@ -27,7 +28,6 @@ use self::holder::{Holder, Machine};
 use crate::config::Config;
 
 const HOLDER: &str = "quorate.io/agent";
-const CERTIFICATE_EXPIRY: &str = "quorate.io/certificate-expiry";
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 const LOOK_PERIOD: Duration = Duration::from_secs(2);
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
@@ -231,8 +231,10 @@ impl Claim {
     pub(crate) fn annotations(&self) -> BTreeMap<String, String> {
         let own = self.own.lock();
         let holder = (!own.is_written).then(|| (HOLDER.to_owned(), serde_json::json!(own.holder).to_string()));
-        let expiry =
-            self.certificate_expiry.as_ref().map(|at| (CERTIFICATE_EXPIRY.to_owned(), at.borrow().to_string()));
+        let expiry = self
+            .certificate_expiry
+            .as_ref()
+            .map(|at| (CERTIFICATE_EXPIRY_ANNOTATION.to_owned(), at.borrow().to_string()));
         holder.into_iter().chain(expiry).collect()
     }
 

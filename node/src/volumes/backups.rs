@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::quorate::volumes::node::BACKUPS_DUE;
 use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope, blocking};
 use quorate_reflector::client::{Client, Error};
 use quorate_restic::Remote;
 use quorate_restic::protocol::{BackupJob, Snapshot};
-use quorate_restic::record::DUE;
 
 use crate::connection::own_node::OwnNode;
 use crate::volumes::persistent::{Persistent, VolumeId};
@@ -43,7 +43,7 @@ pub(crate) fn start(volumes: &Arc<Persistent>, node: &OwnNode, client: &kube::Cl
 
 fn due_volumes(node: &mut OwnNode) -> Vec<String> {
     let node = node.borrow_and_update();
-    let list = node.as_ref().and_then(|node| node.metadata.annotations.as_ref()?.get(DUE));
+    let list = node.as_ref().and_then(|node| node.metadata.annotations.as_ref()?.get(BACKUPS_DUE));
 
     let names = list.into_iter().flat_map(|list| list.split(','));
     names.filter(|name| quorate_api::validate::dns1123_subdomain(name).is_empty()).map(str::to_owned).collect()

@@ -11,8 +11,8 @@ use std::sync::atomic::AtomicBool;
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use parking_lot::Mutex;
+pub(crate) use quorate_api::quorate::volumes::volume::VolumeId;
 use quorate_env::{Env, KeyedSemaphore, Scope, blocking};
-pub(crate) use quorate_local_volumes::volume::VolumeId;
 use quorate_node_network::events::Recorder;
 use quorate_reflector::client::{Client, Resource};
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_api::quorate::network::WIREGUARD_PEERS_ANNOTATION;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::server::Server;
 use quorate_raft_store::{Consistency, Op, Transaction};
@@ -136,7 +137,7 @@ fn pod(pod: &Value, chosen: &Namespaces) -> Option<Change> {
 fn endpoint_slice(slice: &Value, _chosen: &Namespaces) -> Option<Change> {
     let is_imported =
         slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] == "quorate-federation-services";
-    let has_tunnels = slice["metadata"]["annotations"]["federation.quorate.io/wireguard-peers"].is_string();
+    let has_tunnels = slice["metadata"]["annotations"][WIREGUARD_PEERS_ANNOTATION].is_string();
 
     (is_imported || has_tunnels).then_some(Change::Delete)
 }

@@ -2,20 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use quorate_api::quorate::volumes::node::BACKUPS_DUE;
+use quorate_api::quorate::volumes::volume::{BACKUP_REQUEST, BACKUPS};
 use quorate_reflector::client::{items, text};
 use quorate_terminal::escape;
 use serde_json::Value;
 
 /// A longer value is cut.
 const VALUE_CHARS: usize = 120;
-const NOISE: [&str; 6] = [
-    "metadata.managedFields",
-    "metadata.resourceVersion",
-    "metadata.generation",
-    r#"metadata.annotations["volumes.quorate.io/backups"]"#,
-    r#"metadata.annotations["volumes.quorate.io/backup-request"]"#,
-    r#"metadata.annotations["volumes.quorate.io/backups-due"]"#,
-];
+const NOISE: [&str; 3] = ["metadata.managedFields", "metadata.resourceVersion", "metadata.generation"];
+const NOISY_ANNOTATIONS: [&str; 3] = [BACKUPS, BACKUP_REQUEST, BACKUPS_DUE];
 /// Where a Secret has its values; kubectl's annotation repeats them.
 const SECRET: [&str; 2] = ["data", "metadata.annotations"];
 
@@ -28,7 +24,7 @@ pub fn lines(old: &Value, new: &Value) -> Vec<String> {
 }
 
 fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, is_secret: bool, lines: &mut Vec<String>) {
-    if old == new || NOISE.contains(&path) {
+    if old == new || is_noise(path) {
         return;
     }
     let is_hidden = is_secret && SECRET.iter().any(|secret| path.starts_with(secret));
@@ -58,6 +54,11 @@ fn below(path: &str, key: &str) -> String {
         "" => key.to_owned(),
         _ => format!("{path}.{key}"),
     }
+}
+
+fn is_noise(path: &str) -> bool {
+    let annotation = path.strip_prefix("metadata.annotations[\"").and_then(|rest| rest.strip_suffix("\"]"));
+    NOISE.contains(&path) || annotation.is_some_and(|key| NOISY_ANNOTATIONS.contains(&key))
 }
 
 fn shown(value: &Value) -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use quorate_apiserver_services::backup::history::PATH;
+use quorate_api::quorate::routes::HISTORY_PATH;
 use quorate_reflector::client::{Client, Request, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -90,7 +90,7 @@ pub trait History: Sync {
 
 impl History for Client {
     fn ask<'a>(&'a self, subject: &'a Subject, when: When) -> BoxFuture<'a, anyhow::Result<Past>> {
-        let request = Request::get(PATH)
+        let request = Request::get(HISTORY_PATH)
             .timeout(ANSWER_LIMIT)
             .query("group", &subject.group)
             .query("resource", &subject.resource)

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail};
 use hyper::body::Bytes;
 use quorate_api::query::Query;
-use quorate_apiserver_services::upgrade::PATH;
+use quorate_api::quorate::routes::UPGRADE_PATH;
 use quorate_reflector::client::escape;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ impl Position {
 
     /// Where a node downloads the piece.
     pub(crate) fn uri(&self) -> String {
-        format!("{PATH}?{}", self.parameters())
+        format!("{UPGRADE_PATH}?{}", self.parameters())
     }
 
     fn parameters(&self) -> String {
@@ -154,7 +154,7 @@ impl Action {
             Self::State | Self::Forget | Self::Permit { .. } | Self::Hold | Self::Release => Bytes::new(),
         };
 
-        Ok(http::Request::post(format!("{PATH}?action={action}")).body(body)?)
+        Ok(http::Request::post(format!("{UPGRADE_PATH}?action={action}")).body(body)?)
     }
 }
 

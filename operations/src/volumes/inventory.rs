@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use jiff::Timestamp;
-use quorate_local_volumes::annotations;
-use quorate_local_volumes::node::{self, PURGE_PREFIX, TrashEntry};
-use quorate_local_volumes::volume::{self, Fill, MOVING_UNTIL, VolumeId};
+use quorate_api::quorate::volumes::annotations;
+use quorate_api::quorate::volumes::node::{self, PURGE_PREFIX, TrashEntry};
+use quorate_api::quorate::volumes::volume::{self, Fill, MOVING_UNTIL, VolumeId};
 use quorate_reflector::client::{Client, text};
 use quorate_restic::record::Record;
 use serde::Serialize;

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::Timestamp;
-use quorate_local_volumes::annotations;
-use quorate_local_volumes::node::{self, Outcome, Task, VOLUMES_DIRECTORY};
-use quorate_local_volumes::volume::{self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, GENERATION, MOVING_UNTIL, NODE};
+use quorate_api::quorate::volumes::annotations;
+use quorate_api::quorate::volumes::node::{self, Outcome, Task, VOLUMES_DIRECTORY};
+use quorate_api::quorate::volumes::volume::{
+    self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, GENERATION, MOVING_UNTIL, NODE,
+};
 use quorate_reflector::client::{Client, Request, Resource, text};
 use quorate_restic::record::Record;
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! Finding a volume in a node's trash, and getting it back.
 
-use quorate_local_volumes::annotations;
-pub(crate) use quorate_local_volumes::node::TrashEntry as Entry;
-use quorate_local_volumes::volume::{BACKUP_REQUEST, FILL, FINALIZER, Fill, MOVING_UNTIL, VolumeId};
+use quorate_api::quorate::volumes::annotations;
+pub(crate) use quorate_api::quorate::volumes::node::TrashEntry as Entry;
+use quorate_api::quorate::volumes::volume::{BACKUP_REQUEST, FILL, FINALIZER, Fill, MOVING_UNTIL, VolumeId};
 use serde_json::{Value, json};
 
 use super::name;

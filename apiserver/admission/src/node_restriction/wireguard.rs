@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_api::object::Object;
+use quorate_api::quorate::network::{WIREGUARD_KEYS_ANNOTATION, WIREGUARD_PEERS_ANNOTATION};
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::{Home, Storage, stored_status};
@@ -12,12 +13,9 @@ use serde_json::Value;
 
 use super::Verdict;
 
-/// On a Node: its public key, and after a comma the next one while it rotates. Nodes read no further ones.
-const KEYS_ANNOTATION: &str = "quorate.io/wireguard-keys";
 const MAX_KEYS: usize = 2;
 /// The EndpointSlice in which a federation's hub lists the nodes of other clusters.
 const PEERS: &str = "quorate-wireguard-peers";
-const PEERS_ANNOTATION: &str = "federation.quorate.io/wireguard-peers";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -36,9 +34,9 @@ pub(super) async fn check(
     new: &Object,
     storage: &Storage,
 ) -> Result<Verdict, Status> {
-    let before = old.and_then(|old| old.annotation(KEYS_ANNOTATION));
+    let before = old.and_then(|old| old.annotation(WIREGUARD_KEYS_ANNOTATION));
     let added: Vec<&str> =
-        keys(new.annotation(KEYS_ANNOTATION)).filter(|key| !keys(before).any(|old| old == *key)).collect();
+        keys(new.annotation(WIREGUARD_KEYS_ANNOTATION)).filter(|key| !keys(before).any(|old| old == *key)).collect();
     if added.is_empty() {
         return Ok(Ok(()));
     }
@@ -50,7 +48,8 @@ pub(super) async fn check(
     let slices = Home::new("discovery.k8s.io", "endpointslices");
     if let Some(slice) = storage.get(&slices, "kube-system", PEERS, Consistency::Linearizable).await? {
         let metadata: Metadata = slice.metadata_as().map_err(stored_status)?;
-        let record = metadata.annotations.get(PEERS_ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
+        let record =
+            metadata.annotations.get(WIREGUARD_PEERS_ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
         let record: Value = record.unwrap_or_default();
         if let Some(peer) = record["peers"].as_array().into_iter().flatten().find(|it| has_added(it["keys"].as_str())) {
             return refused(&["cluster", "node"].map(|field| peer[field].as_str().unwrap_or_default()).join("/"));
@@ -61,7 +60,9 @@ pub(super) async fn check(
         let text = String::from_utf8_lossy(other.metadata());
         if added.iter().any(|key| text.contains(*key)) {
             let metadata: Metadata = other.metadata_as().map_err(stored_status)?;
-            if metadata.name != node && has_added(metadata.annotations.get(KEYS_ANNOTATION).map(String::as_str)) {
+            if metadata.name != node
+                && has_added(metadata.annotations.get(WIREGUARD_KEYS_ANNOTATION).map(String::as_str))
+            {
                 return refused(&metadata.name);
             }
         }

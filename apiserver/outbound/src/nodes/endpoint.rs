@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use quorate_api::object::Object;
+use quorate_api::quorate::network::REVERSE_TUNNEL_ANNOTATION;
 use quorate_apiserver_pki::client_certificate::subject;
 use quorate_apiserver_pki::identity::Identity;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -42,7 +43,7 @@ impl Endpoint {
         let address = SocketAddr::new(ip, port.unwrap_or(DEFAULT_PORT));
         // Nobody's certificate names a loopback address, which is everybody's: a node on this machine shows its own name.
         let own = ServerName::try_from(node.name().to_owned()).ok().filter(|_| ip.is_loopback());
-        let has_tunnel = node.annotation(super::reverse::ANNOTATION).is_some();
+        let has_tunnel = node.annotation(REVERSE_TUNNEL_ANNOTATION).is_some();
         Ok(Self { address, name: own.unwrap_or(ServerName::from(ip)), node: Some(node.name().to_owned()), has_tunnel })
     }
 

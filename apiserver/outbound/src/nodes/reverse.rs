@@ -33,8 +33,6 @@ pub(super) use peers::Peers;
 
 /// The value of the `Upgrade` header.
 pub const PROTOCOL: &str = "quorate-node-tunnel.v1";
-/// Set by a node that keeps a tunnel open. No tunnel is looked for without it.
-pub(super) const ANNOTATION: &str = "network.quorate.io/reverse-tunnel";
 
 /// The node pings more often, since only it can replace a dead tunnel.
 const PING_INTERVAL: Duration = Duration::from_secs(30);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use quorate_api::object::Object;
+use quorate_api::quorate::scheduling::ROLE_MIN_COUNTS_ANNOTATION;
 use quorate_api::validate::label_value;
 use serde_json::{Value, json};
 
@@ -21,8 +22,6 @@ use super::super::strategy::{Column, Strategy};
 pub const MAX_GANG: usize = 500;
 /// Keeps a deleted PodGroup while it has pods that have not ended.
 pub const FINALIZER: &str = "scheduling.k8s.io/podgroup-protection";
-/// On a PodGroup: how many pods of each role must start together, as in `driver=1,executor=2`.
-const ROLES: &str = "scheduling.quorate.io/role-min-counts";
 
 pub(crate) static POD_GROUP: Strategy = Strategy {
     default: |group| default_value(ensure(group.as_map_mut(), "spec"), "disruptionMode", json!({"single": {}})),
@@ -68,7 +67,7 @@ fn cells(group: &Object, now: Timestamp) -> Vec<Value> {
 }
 
 fn roles(group: &Object, errors: &mut Errors) {
-    let roles = At::top(group, "metadata").field("annotations").key(ROLES);
+    let roles = At::top(group, "metadata").field("annotations").key(ROLE_MIN_COUNTS_ANNOTATION);
     if !roles.is_set() {
         return;
     }

@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response};
 use jiff::Timestamp;
+use quorate_api::quorate::routes::HISTORY_PATH;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, BodySender};
 use quorate_apiserver_pki::attributes::{Attributes, Decision};
@@ -33,7 +34,6 @@ use quorate_raft_store::backup::Version;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-pub const PATH: &str = "/quorate/v1/history";
 /// White space keeps the connection open, and shows when the client has gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const ANY: &str = "*";
@@ -157,7 +157,7 @@ pub(crate) async fn keeps_status(call: &Call) -> Result<bool, Status> {
     }
 
     call.require(&Attributes { verb: "update", subresource: "status", ..call.attributes() }).await?;
-    call.require(&Attributes::path(&call.identity, "get", PATH)).await?;
+    call.require(&Attributes::path(&call.identity, "get", HISTORY_PATH)).await?;
     Ok(true)
 }
 

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
+use quorate_api::quorate::join::MemberRequest;
 use quorate_api::status::Status;
 use quorate_api::validate;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_server::call::Call;
 use quorate_apiserver_server::respond;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::invitation::Claim;
@@ -22,14 +22,6 @@ use crate::membership;
 pub struct MemberProcess {
     pub(super) describe: Arc<dyn Fn(&mut Value) + Send + Sync>,
     setup: Arc<dyn Fn() -> Result<Value, String> + Send + Sync>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Request {
-    member: String,
-    peer_address: String,
-    invitation: String,
 }
 
 impl MemberProcess {
@@ -51,9 +43,9 @@ impl std::fmt::Debug for MemberProcess {
 pub(super) async fn join(
     process: Option<&MemberProcess>,
     call: &Call,
-    request: Request,
+    request: MemberRequest,
 ) -> Result<Response<Body>, Status> {
-    let Request { member, peer_address, invitation } = request;
+    let MemberRequest { member, peer_address, invitation } = request;
     let wrong = validate::name_is_dns_subdomain(&member, false);
     if !wrong.is_empty() {
         return Err(Status::bad_request(format!("{member:?} is not a member's name: {}", wrong.join(", "))));

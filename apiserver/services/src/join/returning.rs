@@ -5,15 +5,13 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
+use quorate_api::quorate::node::CERTIFICATE_EXPIRY_ANNOTATION;
 use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::{Identity, Peer};
 use quorate_apiserver_server::call::Call;
 use quorate_apiserver_storage::{Home, Storage, stored_status};
 use quorate_raft_store::Consistency;
 use serde_json::Value;
-
-/// On a node's Lease: when the client certificate that its agent uses expires.
-const CERTIFICATE_EXPIRY: &str = "/metadata/annotations/quorate.io~1certificate-expiry";
 
 /// The node that makes this request, if it is such a one. [`super::join`] goes on to check that it is not revoked.
 pub(crate) async fn identify(call: &Call) -> Result<Option<Identity>, Status> {
@@ -43,11 +41,11 @@ async fn get(storage: &Storage, home: Home, namespace: &str, name: &str) -> Resu
 
 /// Earlier releases kept the record of a deletion for a year only, so a successor under the same name is recognised here.
 fn objection(not_after: i64, node: Option<&Object>, lease: Option<&Object>) -> Option<&'static str> {
-    let second = |object: Option<&Object>, pointer: &str| {
-        Some(object?.get(pointer).and_then(Value::as_str)?.parse::<Timestamp>().ok()?.as_second())
-    };
+    let parse = |text: &str| Some(text.parse::<Timestamp>().ok()?.as_second());
+    let second = |object: Option<&Object>, pointer: &str| parse(object?.get(pointer).and_then(Value::as_str)?);
     // Other agents do not name their certificate, but one that ran after this one's end had another.
-    let latest = second(lease, CERTIFICATE_EXPIRY)
+    let latest = lease
+        .and_then(|lease| parse(lease.annotation(CERTIFICATE_EXPIRY_ANNOTATION)?))
         .or_else(|| second(lease, "/spec/renewTime").max(second(node, "/metadata/creationTimestamp")));
     if node.is_none() {
         Some("its Node does not exist")

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_api::quorate::network::SOURCE_CLUSTER_LABEL;
 use quorate_api::selector::LabelSelector;
 use quorate_apiserver_storage::Stored;
 use serde_json::Value;
@@ -14,8 +15,6 @@ use super::journal::Content;
 use crate::podpeers;
 
 const PODS: &str = "pods";
-/// A peer with this label in its `namespaceSelector` may stand for all pods of this cluster.
-const CLUSTER_LABEL: &str = "federation.quorate.io/source-cluster";
 
 type Labels = BTreeMap<String, String>;
 
@@ -133,7 +132,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 fn reaches(spec: &Value) -> Vec<Reach> {
     let selector = |value: &Value| {
         let read = LabelSelector::from_json(Some(value)).ok().filter(|_| !value.is_null());
-        let names_cluster = |read: &LabelSelector| read.requirements().iter().any(|own| own.key() == CLUSTER_LABEL);
+        let names_cluster =
+            |read: &LabelSelector| read.requirements().iter().any(|own| own.key() == SOURCE_CLUSTER_LABEL);
         read.filter(|read| !names_cluster(read)).unwrap_or_else(LabelSelector::everything)
     };
     let peers =
@@ -177,7 +177,10 @@ mod tests {
         assert_eq!(selected(&from(json!({"podSelector": web}))), [true, false, false, false]);
         assert_eq!(selected(&from(json!({"namespaceSelector": a}))), [true, true, true, false]);
         assert_eq!(selected(&from(json!({"namespaceSelector": {}, "podSelector": web}))), [true, true, false, true]);
-        assert_eq!(selected(&from(json!({"namespaceSelector": {"matchLabels": {CLUSTER_LABEL: "eu"}}}))), [true; 4]);
+        assert_eq!(
+            selected(&from(json!({"namespaceSelector": {"matchLabels": {SOURCE_CLUSTER_LABEL: "eu"}}}))),
+            [true; 4]
+        );
         assert_eq!(selected(&json!({"egress": [{"ports": [{"port": 53}]}]})), [true, false, false, false]);
         assert_eq!(selected(&json!({"egress": [{"ports": [{"port": "dns"}]}]})), [true; 4]);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_federation::fencing::WORKLOAD_ANNOTATION;
+use quorate_api::quorate::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
 use super::{claims, data, devices, liveness, moves, nodes, reclaims, restore, stages};

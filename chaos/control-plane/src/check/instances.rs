@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_federation::fencing::WORKLOAD_ANNOTATION;
+use quorate_api::quorate::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
 use crate::history::{Container, History, PODS};

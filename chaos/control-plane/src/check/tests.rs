@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_federation::fencing::WORKLOAD_ANNOTATION;
+use quorate_api::quorate::fencing::WORKLOAD_ANNOTATION;
 use quorate_federation::propagate::MANAGED_LABEL;
 use serde_json::{Value, json};
 

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use quorate_api::quorate::members::Change;
+use quorate_api::quorate::routes::{MEMBERS_PATH, STATUS_PATH};
 use quorate_lab::await_until::await_until;
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
 use super::Injection;
-use crate::api::{Api, STATUS_PATH};
+use crate::api::Api;
 use crate::plan::choose;
 use crate::spec::target::Target;
 use crate::world::World;
 
-const MEMBERS_PATH: &str = "/quorate/v1/members";
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(15);
 
 pub(crate) struct Transfer {
@@ -63,7 +64,7 @@ pub(super) fn transfer(injection: &Injection<'_>) -> Result<String> {
 
 impl Transfer {
     fn to(&self, world: &World<'_>, name: &str) -> Result<String> {
-        let request = Request::post(MEMBERS_PATH, &json!({"action": "transfer", "name": name}));
+        let request = Request::post(MEMBERS_PATH, &json!(Change::Transfer { name: name.to_owned() }));
         self.leader_api.json(&request.timeout(TRANSFER_DEADLINE))?;
         await_until(&format!("{name} to lead"), TRANSFER_DEADLINE, || {
             let status = world.apis[0].get(STATUS_PATH)?;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use quorate_api::quorate::federation::DRAIN_TAINT;
 use quorate_federation::client::{Client, items};
 use quorate_federation::cluster::CLUSTERS;
-use quorate_federation::placement::DRAIN_TAINT;
 use quorate_federation::placement::decide::listed;
 use quorate_federation::propagate::explain::Stored;
 use quorate_federation::propagate::preview::Preview;

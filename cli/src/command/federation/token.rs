@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_federation::client::{Client, items, text};
 use quorate_federation::cluster::{self, CLUSTERS};
 use quorate_federation::token::{self, HubAddress};
@@ -61,7 +62,7 @@ async fn address(flags: &Token, hub: &Client) -> anyhow::Result<HubAddress> {
     let mut urls = flags.hub_url.clone();
     if urls.is_empty() {
         let own = hub_url(&config.cluster_url.to_string()).map_err(anyhow::Error::msg).context("the hub's server")?;
-        let status = hub.get("/quorate/v1/status").await?.unwrap_or_default();
+        let status = hub.get(STATUS_PATH).await?.unwrap_or_default();
         let addresses = items(&status, "/members").iter().map(|member| text(member, "/apiAddress"));
         let members = addresses.filter(|address| !address.is_empty()).map(|address| format!("https://{address}"));
         urls.extend(members.filter(|url| *url != own));

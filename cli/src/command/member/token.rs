@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use quorate_api::quorate::join::MemberRequest;
+use quorate_api::quorate::members::Change;
+use quorate_api::quorate::routes::MEMBERS_PATH;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::{self as pki, write_private};
-use quorate_apiserver_services::join::MEMBERS_PATH;
 use quorate_env::Env;
 use quorate_node::connection::join::{self, JoinError};
 use quorate_reflector::client::{items, text};
@@ -27,7 +29,7 @@ const SECRETS_PATH: &str = "/api/v1/namespaces/kube-system/secrets";
 pub(super) async fn create(flags: &Client, env: &Env) -> anyhow::Result<String> {
     let (api, ca_hash) = command::token::connect(flags).await?;
     let invitation = format!("{:016x}{:016x}", env.random.u64(), env.random.u64());
-    let invite = json!({"action": "invite", "digest": pki::digest(invitation.as_bytes())});
+    let invite = json!(Change::Invite { digest: pki::digest(invitation.as_bytes()) });
 
     // Only asks for the right, so that a user who may not invite leaves no token behind.
     post(&api, MEMBERS_PATH, &invite).await?;
@@ -66,8 +68,9 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
     default_paths::create_private_dir(&data_dir)?;
     default_paths::check_writable("--out", &out, &data_dir)?;
 
-    let request = json!({"member": name, "peerAddress": flags.peer.to_string(), "invitation": invitation});
-    let answer = join::post(&server, &token, &request, env).await.map_err(|error| match error {
+    let request =
+        MemberRequest { member: name.clone(), peer_address: flags.peer.to_string(), invitation: invitation.to_owned() };
+    let answer = join::post(&server, &token, &json!(request), env).await.map_err(|error| match error {
         JoinError::Refused(why) if why.contains("Unauthorized") => {
             anyhow!("the token is used up, deleted or expired; create one with `quorate member token`")
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_api::name::ObjectKey;
-use quorate_local_volumes::node::{self, Outcome, REQUEST_PREFIX, Request, TRASH_PREFIX, Task, TrashEntry};
-use quorate_local_volumes::volume::{
+use quorate_api::quorate::volumes::node::{self, Outcome, REQUEST_PREFIX, Request, TRASH_PREFIX, Task, TrashEntry};
+use quorate_api::quorate::volumes::volume::{
     self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, INSTALLATION, MOVING_UNTIL, Spec, VolumeId,
 };
 use serde_json::{Value, json};

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use quorate_api::name::ObjectKey;
-use quorate_local_volumes::node::VOLUMES_DIRECTORY;
-use quorate_local_volumes::volume::{FILL, Fill, INSTALLATION, TRASH_SECONDS, VolumeId, node_affinity, owner};
+use quorate_api::quorate::volumes::node::VOLUMES_DIRECTORY;
+use quorate_api::quorate::volumes::volume::{FILL, Fill, INSTALLATION, TRASH_SECONDS, VolumeId, node_affinity, owner};
 use serde_json::{Value, json};
 
 use super::{

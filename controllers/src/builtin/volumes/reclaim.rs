@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 use quorate_api::name::ObjectKey;
-use quorate_local_volumes::node::{self, DELETE_PREFIX, DONE, Deletion, REQUESTED};
-use quorate_local_volumes::volume::{self, Fill, TRASH_SECONDS, VolumeId};
+use quorate_api::quorate::volumes::node::{self, DELETE_PREFIX, DONE, Deletion, REQUESTED};
+use quorate_api::quorate::volumes::volume::{self, Fill, TRASH_SECONDS, VolumeId};
 use serde_json::json;
 
 use super::{LOCAL_ACCOUNT, LOCAL_FINALIZER, at_version, claim_name, target, warning};

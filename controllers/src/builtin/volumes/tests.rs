@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use quorate_api::name::ObjectKey;
-use quorate_local_volumes::node::{FEATURE, Outcome, Request, decode, encode};
+use quorate_api::quorate::volumes::node::{FEATURE, Outcome, Request, decode, encode};
 use serde_json::{Value, from_value, json};
 
 use super::attach::AttachDetach;

@@ -1,10 +1,10 @@
 use std::time::Duration;
 
+use quorate_api::quorate::federation::DRAIN_TAINT;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::cluster::{Cluster, Taint};
-use crate::placement::DRAIN_TAINT;
 use crate::placement::fleet::brakes;
 
 const UP: Health = Health::Reachable;

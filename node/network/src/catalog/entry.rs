@@ -6,13 +6,12 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use quorate_api::quorate::network::ENDPOINT_WEIGHT_ANNOTATION;
 
 use super::exposure::Exposure;
 use super::{Service, Slice, service_from, slice_from};
 
 const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
-/// On an EndpointSlice: the weight of each of its endpoints, a positive decimal number.
-const WEIGHT_ANNOTATION: &str = "quorate.io/endpoint-weight";
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// Weights are kept in millionths.
 pub(crate) const UNIT_WEIGHT: u64 = 1_000_000;
@@ -56,7 +55,7 @@ impl SliceEntry {
             slice: slice_from(object)?,
             hints: object.endpoints.iter().flatten().filter_map(EndpointHints::of).collect(),
             is_headless: object.metadata.labels.iter().any(|labels| labels.contains_key(HEADLESS_LABEL)),
-            weight: object.metadata.annotations.as_ref().and_then(|all| weight(all.get(WEIGHT_ANNOTATION)?)),
+            weight: object.metadata.annotations.as_ref().and_then(|all| weight(all.get(ENDPOINT_WEIGHT_ANNOTATION)?)),
             triggered: object.metadata.annotations.as_ref().and_then(|all| all.get(TRIGGER_ANNOTATION)?.parse().ok()),
         })
     }

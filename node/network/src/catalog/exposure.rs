@@ -4,11 +4,10 @@ use std::net::Ipv6Addr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{ObjectReference, Service};
+use quorate_api::quorate::network::NODE_PORT_RANGES_ANNOTATION;
 
 use super::{ServiceKey, convert};
 
-/// The annotation that restricts the node ports of a Service to comma-separated ranges. An empty value admits no client.
-const NODE_PORT_RANGES: &str = "quorate.io/node-port-source-ranges";
 /// The older form of `spec.loadBalancerSourceRanges`; the field takes precedence.
 const LOAD_BALANCER_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// The label that hands a Service to another proxy.
@@ -22,7 +21,7 @@ pub(crate) struct Exposure {
     pub(crate) uid: Option<String>,
     pub(crate) load_balancer_ranges: Option<Vec<IpNet>>,
     pub(crate) node_port_ranges: Option<Vec<IpNet>>,
-    /// The first entry of [`NODE_PORT_RANGES`] that is no range. The API server validates the other ranges.
+    /// The first entry of [`NODE_PORT_RANGES_ANNOTATION`] that is no range. The API server validates the other ranges.
     pub(crate) invalid_range: Option<String>,
     pub(crate) health_check_port: Option<u16>,
     /// Another proxy implements it, so it gets no rules here.
@@ -39,7 +38,7 @@ impl Exposure {
         let annotation = |key: &str| service.metadata.annotations.as_ref()?.get(key).map(|text| entries(text));
         let field: Vec<&str> = spec.load_balancer_source_ranges.iter().flatten().map(|text| text.trim()).collect();
         let load_balancer = if field.is_empty() { annotation(LOAD_BALANCER_RANGES).unwrap_or_default() } else { field };
-        let node_ports = annotation(NODE_PORT_RANGES);
+        let node_ports = annotation(NODE_PORT_RANGES_ANNOTATION);
         let invalid = node_ports.iter().flatten().find(|text| text.parse::<IpNet>().is_err());
         let exposure = Self {
             uid: None,
@@ -57,7 +56,7 @@ impl Exposure {
     /// The subject and message of the event about an invalid range.
     pub(crate) fn warning(&self, key: &ServiceKey) -> Option<(ObjectReference, String)> {
         let message = format!(
-            "invalid range {:?} in the annotation {NODE_PORT_RANGES} admits no client \
+            "invalid range {:?} in the annotation {NODE_PORT_RANGES_ANNOTATION} admits no client \
              (example: 192.0.2.0/24,198.51.100.7/32)",
             self.invalid_range.as_ref()?
         );
@@ -104,7 +103,7 @@ mod tests {
     fn ranges_are_trimmed_and_merged_and_invalid_ones_admit_no_client() {
         assert_eq!(exposure(json!({}), json!({"loadBalancerSourceRanges": []})), None);
         let found = exposure(
-            json!({NODE_PORT_RANGES: "10.1.2.3/32, 10.0.0.9/8,} accept {", LOAD_BALANCER_RANGES: "0.0.0.0/0"}),
+            json!({NODE_PORT_RANGES_ANNOTATION: "10.1.2.3/32, 10.0.0.9/8,} accept {", LOAD_BALANCER_RANGES: "0.0.0.0/0"}),
             json!({"loadBalancerSourceRanges": [" 192.0.2.0/24 ", "fd00::/8"], "healthCheckNodePort": 30001}),
         );
         let wanted = Exposure {
@@ -116,6 +115,9 @@ mod tests {
             ..Exposure::default()
         };
         assert_eq!(found, Some(wanted));
-        assert_eq!(exposure(json!({NODE_PORT_RANGES: ""}), json!({})).unwrap().node_port_ranges, Some(Vec::new()));
+        assert_eq!(
+            exposure(json!({NODE_PORT_RANGES_ANNOTATION: ""}), json!({})).unwrap().node_port_ranges,
+            Some(Vec::new())
+        );
     }
 }

@@ -5,18 +5,17 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
 use k8s_openapi::api::core::v1::Node;
+use quorate_api::quorate::network::{VXLAN_PORT_LABEL, WIREGUARD_KEYS_ANNOTATION};
 
 use super::routes::{NodeAddress, node_from};
 use super::vxlan::DEFAULT_PORT;
+use super::wireguard::ENCRYPT_ANNOTATION;
 use super::wireguard::key::{self, PublicKey};
-use super::wireguard::{ENCRYPT_ANNOTATION, KEYS_ANNOTATION};
 use crate::proxy::family::Family;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// With the value `always`, pod traffic to and from the node is encapsulated even on a shared link.
 pub(super) const VXLAN_LABEL: &str = "quorate.io/vxlan";
-/// The UDP port on which the node sends and receives VXLAN.
-const VXLAN_PORT_LABEL: &str = "quorate.io/vxlan-port";
 /// The tunnel's rules close its port, which must not be one of a system service.
 const LOWEST_VXLAN_PORT: u16 = 1024;
 pub(super) const DIRECT_CONDITION: &str = "DirectRoutingBlocked";
@@ -114,7 +113,7 @@ impl NodeEntry {
             is_leaving,
             ipv6_pods: ipv6_pods.filter(|range| IPV6_PREFIXES.contains(&range.prefix_len())).map(|range| range.trunc()),
             routes_ipv6: annotation(IPV6_ANNOTATION).is_some_and(|value| value == "true"),
-            keys: annotation(KEYS_ANNOTATION).map(|keys| key::parse_list(keys)).unwrap_or_default(),
+            keys: annotation(WIREGUARD_KEYS_ANNOTATION).map(|keys| key::parse_list(keys)).unwrap_or_default(),
             demands_encryption: annotation(ENCRYPT_ANNOTATION).is_some_and(|value| value == "true"),
             unreachable: annotation(super::witnesses::ANNOTATION).cloned(),
         })

@@ -44,10 +44,6 @@ pub(super) const DEVICE: &str = "quorate-wg";
 const PORT: u16 = 51871;
 /// The hub gives each node an address of this reserved block, so that clusters with overlapping ranges can be told apart.
 const TUNNEL_ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(244, 0, 0, 0), 6);
-/// On a Node: its public key, and after a comma the next one while it rotates.
-pub(super) const KEYS_ANNOTATION: &str = "quorate.io/wireguard-keys";
-/// On a Node with a key: the [`networks`] that it has routes to, with commas.
-const NETWORKS_ANNOTATION: &str = "quorate.io/wireguard-local-networks";
 /// On a Node that was started with `--encrypt-pod-traffic`.
 pub(super) const ENCRYPT_ANNOTATION: &str = "quorate.io/encrypt-pod-traffic";
 pub const DEFAULT_KEY_LIFETIME: Duration = Duration::from_hours(24);

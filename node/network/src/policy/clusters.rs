@@ -1,18 +1,16 @@
 //! Peers that name a cluster of the federation. Pure.
 //!
-//! Such a peer is a `namespaceSelector` that requires [`CLUSTER_LABEL`], so it is a valid NetworkPolicy anywhere. It
+//! Such a peer is a `namespaceSelector` that requires [`SOURCE_CLUSTER_LABEL`], so it is a valid NetworkPolicy anywhere. It
 //! stands for the cluster's source ranges, which the federation's importer notes on a Service of the policy's namespace.
 //! It never selects a local namespace, whose owner could otherwise pose as a cluster by a label.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_api::quorate::network::{SOURCE_CLUSTER_LABEL, SOURCE_CLUSTERS_ANNOTATION};
 use quorate_api::selector::{LabelSelector, Operator};
 use serde_json::{Value, json};
 
 use super::selection::{Labels, items};
-
-const CLUSTER_LABEL: &str = "federation.quorate.io/source-cluster";
-const SOURCES_ANNOTATION: &str = "quorate.io/source-clusters";
 
 /// In place of a range, it stands for the pods of this cluster.
 const LOCAL_PODS: &str = "local";
@@ -26,12 +24,12 @@ const UNKNOWN: &str = "a peer that names a source cluster matches no known clust
 pub(crate) type Sources = BTreeMap<String, BTreeSet<String>>;
 
 pub(crate) fn sources_of(service: &Value) -> Option<Sources> {
-    serde_json::from_str(service["metadata"]["annotations"][SOURCES_ANNOTATION].as_str()?).ok()
+    serde_json::from_str(service["metadata"]["annotations"][SOURCE_CLUSTERS_ANNOTATION].as_str()?).ok()
 }
 
 fn cluster_selector(peer: &Value) -> Option<LabelSelector> {
     let selector = LabelSelector::from_json(Some(peer.get("namespaceSelector")?)).ok()?;
-    let mut on_label = selector.requirements().iter().filter(|it| it.key() == CLUSTER_LABEL);
+    let mut on_label = selector.requirements().iter().filter(|it| it.key() == SOURCE_CLUSTER_LABEL);
     on_label.any(|it| matches!(it.operator(), Operator::Equals | Operator::In | Operator::Exists)).then_some(selector)
 }
 
@@ -53,7 +51,7 @@ pub(super) fn resolve(spec: &mut Value, sources: &Sources) -> Option<&'static st
                 let pods = std::mem::replace(peer, json!({}))["podSelector"].take();
                 let all_pods =
                     pods.is_null() || LabelSelector::from_json(Some(&pods)).is_ok_and(|it| it.is_everything());
-                let labels = |cluster: &String| Labels::from([(CLUSTER_LABEL.to_owned(), cluster.clone())]);
+                let labels = |cluster: &String| Labels::from([(SOURCE_CLUSTER_LABEL.to_owned(), cluster.clone())]);
                 let mut matching = sources.iter().filter(|(cluster, _)| selector.matches(&labels(cluster))).peekable();
                 if direction == "egress" || !all_pods {
                     problem = Some(UNSUPPORTED);
@@ -82,7 +80,7 @@ mod tests {
     fn compiled(peer: &Value) -> (Vec<String>, Option<&'static str>) {
         let sources =
             json!({"eu": ["192.0.2.1/32"], "us": ["198.51.100.0/24", "} accept"], "here": ["local"]}).to_string();
-        let sources = sources_of(&json!({"metadata": {"annotations": {SOURCES_ANNOTATION: sources}}})).unwrap();
+        let sources = sources_of(&json!({"metadata": {"annotations": {SOURCE_CLUSTERS_ANNOTATION: sources}}})).unwrap();
         let mut policy = Policy::of(&json!({"spec": {"ingress": [{"from": [peer]}]}})).unwrap();
         policy.resolve(&sources);
         (
@@ -93,14 +91,15 @@ mod tests {
 
     #[test]
     fn a_cluster_stands_for_its_ranges_and_what_cannot_be_resolved_allows_nothing() {
-        let named = |cluster| json!({"namespaceSelector": {"matchLabels": {CLUSTER_LABEL: cluster}}});
+        let named = |cluster| json!({"namespaceSelector": {"matchLabels": {SOURCE_CLUSTER_LABEL: cluster}}});
         assert_eq!(compiled(&named("eu")), (vec!["ip saddr 192.0.2.1 accept".to_owned()], None));
         assert_eq!(compiled(&named("us")).0, ["ip saddr 198.51.100.0-198.51.100.255 accept"]);
         assert_eq!(compiled(&named("asia")), (vec![], Some(UNKNOWN)));
         let mut some_pods = named("eu");
         some_pods["podSelector"] = json!({"matchLabels": {"app": "web"}});
         assert_eq!(compiled(&some_pods), (vec![], Some(UNSUPPORTED)));
-        let any = json!({"namespaceSelector": {"matchExpressions": [{"key": CLUSTER_LABEL, "operator": "Exists"}]}});
+        let any =
+            json!({"namespaceSelector": {"matchExpressions": [{"key": SOURCE_CLUSTER_LABEL, "operator": "Exists"}]}});
         assert!(compiled(&any).0.contains(&"ip saddr { 192.0.2.1, 198.51.100.0-198.51.100.255 } accept".to_owned()));
         assert_eq!(compiled(&named("here")), compiled(&json!({"namespaceSelector": {}})));
         assert!(compiled(&json!({"namespaceSelector": {}})).0[0].starts_with("ip saddr @pods_"), "local pods only");

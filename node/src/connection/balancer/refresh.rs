@@ -5,6 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use quorate_api::quorate::routes::MEMBERS_PATH;
 use quorate_env::{Env, Scope};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -61,7 +62,7 @@ pub fn start(handle: Handle, client: Client, learned: watch::Sender<Vec<String>>
 /// The cluster's own list; behind another API server, the endpoints of the Service `kubernetes`. `None` when whoever
 /// answered cannot know.
 async fn members(client: &Client) -> Result<Option<Vec<String>>, kube::Error> {
-    let request = http::Request::get("/quorate/v1/members").body(Vec::new()).map_err(kube::Error::HttpError)?;
+    let request = http::Request::get(MEMBERS_PATH).body(Vec::new()).map_err(kube::Error::HttpError)?;
     match client.request::<Answer>(request).await {
         Ok(list) => Ok(list.trusted()),
         // Other API servers do not have the path, and may not even tell nodes so.

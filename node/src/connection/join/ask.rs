@@ -8,12 +8,12 @@ use bytes::Bytes;
 use futures::future::{join_all, select_ok};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
-use ipnet::IpNet;
+use quorate_api::quorate::join::{NodeAnswer, NodeRequest};
+use quorate_api::quorate::routes::JOIN_PATH;
 use quorate_env::{Backoff, Env};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -29,7 +29,6 @@ const CONTACT_LIMIT: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX_BYTES: usize = 1 << 20;
-const JOIN_PATH: &str = "/quorate/v1/join";
 /// In a member's refusal of a revoked certificate. Any other 403, such as a webhook's, must not end the agent.
 const REVOKED: &str = "was deleted after its certificate was issued";
 
@@ -127,28 +126,6 @@ impl Credential<'_> {
     }
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Request<'a> {
-    node: &'a str,
-    client_csr: String,
-    serving_csr: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Answer {
-    ca: String,
-    client_cert: String,
-    serving_cert: String,
-    members: Vec<String>,
-    #[serde(default)]
-    pod_cidr: Option<IpNet>,
-    cluster_dns: IpAddr,
-    cluster_domain: String,
-    service_cidr: IpNet,
-}
-
 /// New keys, and certificates for them.
 pub(super) async fn certify(
     joining: &Joining,
@@ -158,7 +135,7 @@ pub(super) async fn certify(
 ) -> Result<Record, JoinError> {
     let (client_key, client_csr) = request(&joining.node, &[])?;
     let (serving_key, serving_csr) = request(&joining.node, &joining.addresses)?;
-    let body = serde_json::to_vec(&Request { node: &joining.node, client_csr, serving_csr });
+    let body = serde_json::to_vec(&NodeRequest { node: joining.node.clone(), client_csr, serving_csr });
     let body = Bytes::from(body.map_err(|_| JoinError::Answer("request"))?);
     let answer = ask_members(joining, credential, body, limit, env).await?;
     Ok(Record {
@@ -217,7 +194,7 @@ async fn ask_members(
     body: Bytes,
     limit: Duration,
     env: &Env,
-) -> Result<Answer, JoinError> {
+) -> Result<NodeAnswer, JoinError> {
     let tls = Arc::new(credential.tls()?);
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let deadline = env.clock.now() + limit;
@@ -359,7 +336,7 @@ async fn ask(
     tls: Arc<ClientConfig>,
     credential: Credential<'_>,
     body: Bytes,
-) -> Result<Answer, AttemptError> {
+) -> Result<NodeAnswer, AttemptError> {
     let mut message = http::Request::post(JOIN_PATH).header(http::header::CONTENT_TYPE, "application/json");
     if let Credential::Token(token, _) = credential {
         message = message.header(http::header::AUTHORIZATION, format!("Bearer {}", token.bearer));

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_api::quorate::routes::MEMBERS_PATH;
 use quorate_env::{Backoff, Env};
 use sha2::{Digest, Sha256};
 
@@ -63,8 +64,7 @@ pub(super) async fn run(membership: Membership, env: Env) {
 
 /// Whether a member has other roots, or does not accept the node's certificate.
 async fn is_outdated(membership: &Membership, env: &Env) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
-    let (client, request) =
-        (membership.any_client().await?, http::Request::get("/quorate/v1/members").body(Vec::new())?);
+    let (client, request) = (membership.any_client().await?, http::Request::get(MEMBERS_PATH).body(Vec::new())?);
     let answer: serde_json::Value = match env.clock.timeout(RENEW_LIMIT, client.request(request)).await? {
         Err(kube::Error::Api(status)) if status.code == http::StatusCode::UNAUTHORIZED.as_u16() => return Ok(true),
         answer => answer?,

@@ -13,6 +13,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kube::client::Body;
+use quorate_api::quorate::media_type::RENEWALS;
 use quorate_env::Env;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
 use super::tag::{self, Tag};
-use super::{Answer, MEMBERS_DIGEST, RENEWALS};
+use super::{Answer, MEMBERS_DIGEST};
 use crate::connection::balancer::pool::Finding;
 use crate::connection::balancer::splice::{CONNECT_DEADLINE, dial};
 

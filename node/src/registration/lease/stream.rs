@@ -13,10 +13,11 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use jiff::Timestamp;
 use kube::client::Body;
+use quorate_api::quorate::media_type::RENEWALS;
 use quorate_env::{Clock, Env};
 use tokio::sync::mpsc;
 
-use crate::connection::uplink::{Doubt, RENEWALS};
+use crate::connection::uplink::Doubt;
 
 /// On the answer to an ordinary renewal.
 pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");

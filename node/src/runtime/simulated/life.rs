@@ -17,12 +17,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_api::quorate::node::RUN_SECONDS_ANNOTATION;
+
 use crate::pod_spec::{ContainerKind, RestartPolicy};
 use crate::proto;
 use crate::runtime::{ANNOTATION_KIND, ANNOTATION_RESTART_POLICY};
 
-/// Containers with this annotation end by themselves after so many seconds.
-pub(crate) const ANNOTATION_RUN_SECONDS: &str = "simulated.quorate.io/run-seconds";
 /// The exit code they then have.
 pub(crate) const ANNOTATION_EXIT_CODE: &str = "simulated.quorate.io/exit-code";
 const ANNOTATION_EXIT_CODE_BY_INDEX: &str = "simulated.quorate.io/exit-code-by-index";
@@ -54,7 +54,7 @@ pub(super) fn of(
         let codes = codes_by_index(text).ok_or_else(|| bad(key, text, "a list of INDEX=CODE"))?;
         exit_code = pod.get(ANNOTATION_INDEX).and_then(|index| codes.get(index.as_str()).copied()).or(exit_code);
     }
-    if let Some((key, text)) = annotated(ANNOTATION_RUN_SECONDS) {
+    if let Some((key, text)) = annotated(RUN_SECONDS_ANNOTATION) {
         if text == FOREVER {
             return Ok(None);
         }
@@ -182,14 +182,14 @@ mod tests {
     fn annotations_decide_for_one_container_or_for_the_main_ones() {
         use ContainerKind::{Init, Main};
         use RestartPolicy::{Always, Never, OnFailure};
-        let all = [(ANNOTATION_RUN_SECONDS, "1.5"), (ANNOTATION_EXIT_CODE, "3")];
+        let all = [(RUN_SECONDS_ANNOTATION, "1.5"), (ANNOTATION_EXIT_CODE, "3")];
         assert_eq!(life(Main, Always, &[], &all), Ok(Some((1.5, 3))));
         assert_eq!(life(Init, OnFailure, &[], &all), Ok(Some((0.0, 0))), "not a main one");
-        let own = [("c.simulated.quorate.io/exit-code", "4"), (ANNOTATION_RUN_SECONDS, FOREVER)];
+        let own = [("c.simulated.quorate.io/exit-code", "4"), (RUN_SECONDS_ANNOTATION, FOREVER)];
         assert_eq!(life(Init, OnFailure, &[], &own), Ok(Some((0.0, 4))));
         assert_eq!(life(Main, Never, &[], &own), Ok(None));
         assert_eq!(life(Main, Always, &["sleep", "2"], &own[..1]), Ok(Some((2.0, 4))), "a crash loop");
-        let error = life(Main, Never, &[], &[(ANNOTATION_RUN_SECONDS, "-1")]).unwrap_err();
+        let error = life(Main, Never, &[], &[(RUN_SECONDS_ANNOTATION, "-1")]).unwrap_err();
         assert_eq!(error, "annotation simulated.quorate.io/run-seconds: \"-1\" is not a number of seconds");
         assert!(life(Main, Never, &[], &[(ANNOTATION_EXIT_CODE, "x")]).is_err());
         assert_eq!([0, 1, 2, 9].map(|attempt| code_of_attempt("1, 2,0", attempt)), [1, 2, 0, 0].map(Some));

@@ -7,9 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_api::quorate::volumes::node::TrashEntry;
+use quorate_api::quorate::volumes::volume::{Fill, Spec, VolumeId};
 use quorate_env::durable::{self, Access};
-use quorate_local_volumes::node::TrashEntry;
-use quorate_local_volumes::volume::{Fill, Spec, VolumeId};
 
 use super::{PersistentError, trash};
 use crate::volumes::{DIRECTORY_MODE, remove};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_api::quorate::volumes::volume::{TOO_BUSY, VolumeId};
 use quorate_env::Clock;
-use quorate_local_volumes::volume::{TOO_BUSY, VolumeId};
 use tokio_util::sync::CancellationToken;
 
 use super::space::{Scratch, Space};

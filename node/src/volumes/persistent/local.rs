@@ -9,7 +9,7 @@ use std::process::Command;
 
 use nix::mount::MsFlags;
 use quorate_api::quantity::Quantity;
-use quorate_local_volumes::volume::{self, Fill, MOVING_UNTIL, PROVISIONER, Spec};
+use quorate_api::quorate::volumes::volume::{self, Fill, MOVING_UNTIL, PROVISIONER, Spec};
 use quorate_reflector::client::text;
 use serde_json::Value;
 
@@ -84,7 +84,7 @@ impl Persistent {
 
     /// Fails unless the pod may have the directory, and the directory has the volume's data.
     async fn admit_built_in(&self, bound: &Bound, claim: String, is_mounted: bool) -> Result<(), PersistentError> {
-        let annotations = quorate_local_volumes::annotations(&bound.volume);
+        let annotations = quorate_api::quorate::volumes::annotations(&bound.volume);
         let spec = Spec::new(&annotations, claim, text(&bound.volume, "/metadata/creationTimestamp").parse().ok());
         if let Some(owner) = volume::owner(&annotations).filter(|owner| spec.generation > 0 && **owner != self.node) {
             return Err(PersistentError::Moved(owner.clone()));

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use quorate_local_volumes::Annotations;
-pub(crate) use quorate_local_volumes::node::VOLUMES_DIRECTORY;
-use quorate_local_volumes::node::{DELETE_PREFIX, DONE, Deletion, TrashEntry, decode, encode};
-use quorate_local_volumes::volume::{INSTALLATION, VolumeId};
+use quorate_api::quorate::volumes::Annotations;
+pub(crate) use quorate_api::quorate::volumes::node::VOLUMES_DIRECTORY;
+use quorate_api::quorate::volumes::node::{DELETE_PREFIX, DONE, Deletion, TrashEntry, decode, encode};
+use quorate_api::quorate::volumes::volume::{INSTALLATION, VolumeId};
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ impl Persistent {
     }
 
     pub(super) async fn current_annotations(&self) -> Result<Annotations, PersistentError> {
-        Ok(quorate_local_volumes::annotations(&self.api.request(&Request::get(&self.node_path())).await?))
+        Ok(quorate_api::quorate::volumes::annotations(&self.api.request(&Request::get(&self.node_path())).await?))
     }
 
     pub(super) async fn annotate(&self, annotations: Value) -> Result<(), PersistentError> {

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate_local_volumes::Annotations;
-use quorate_local_volumes::node::{PURGE_PREFIX, Request, TRASH_PREFIX, TrashEntry, encode};
-use quorate_local_volumes::volume::VolumeId;
+use quorate_api::quorate::volumes::Annotations;
+use quorate_api::quorate::volumes::node::{PURGE_PREFIX, Request, TRASH_PREFIX, TrashEntry, encode};
+use quorate_api::quorate::volumes::volume::VolumeId;
 use quorate_node_network::events::{Level, node_reference};
 use serde_json::{Map, Value};
 

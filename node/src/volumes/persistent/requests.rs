@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_local_volumes::Annotations;
-use quorate_local_volumes::node::{Outcome, REQUEST_PREFIX, Request, Task, TrashEntry, decode, encode};
-use quorate_local_volumes::volume::{Fill, Spec, VolumeId};
+use quorate_api::quorate::volumes::Annotations;
+use quorate_api::quorate::volumes::node::{Outcome, REQUEST_PREFIX, Request, Task, TrashEntry, decode, encode};
+use quorate_api::quorate::volumes::volume::{Fill, Spec, VolumeId};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 

@@ -8,9 +8,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use quorate_api::quorate::volumes::node::{TrashEntry, decode, encode};
+use quorate_api::quorate::volumes::volume::VolumeId;
 use quorate_env::durable::{self, Access};
-use quorate_local_volumes::node::{TrashEntry, decode, encode};
-use quorate_local_volumes::volume::VolumeId;
 
 use crate::volumes::{disk_bytes, remove};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
-use quorate_local_volumes::volume::{BACKUPS, TRASH_SECONDS};
+use quorate_api::quorate::volumes::volume::{BACKUPS, TRASH_SECONDS};
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use super::*;
 fn node(name: &str) -> Value {
     json!({
         "metadata": {"name": name, "annotations": {volume::INSTALLATION: "first"}},
-        "status": {"declaredFeatures": [quorate_local_volumes::node::FEATURE], "conditions": [{"type": "Ready", "status": "True"}]},
+        "status": {"declaredFeatures": [quorate_api::quorate::volumes::node::FEATURE], "conditions": [{"type": "Ready", "status": "True"}]},
     })
 }
 

@@ -3,6 +3,7 @@
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::quantity::Quantity;
+use quorate_api::quorate::volumes::volume::{GENERATION, PROVISIONER};
 use serde_json::Value;
 
 use super::super::super::defaulting::{remove, with};
@@ -141,9 +142,9 @@ fn root_is_not_recycled(spec: &At<'_>, errors: &mut Errors) {
 
 /// A built-in volume is given to another node together with a higher generation. Its claim stays bound.
 fn is_relocated(new: &Object, old: &Object) -> bool {
-    let generation = |volume: &Object| volume.annotation("quorate.io/generation")?.parse::<u64>().ok();
+    let generation = |volume: &Object| volume.annotation(GENERATION)?.parse::<u64>().ok();
 
-    old.annotation("pv.kubernetes.io/provisioned-by") == Some("quorate.io/local")
+    old.annotation("pv.kubernetes.io/provisioned-by") == Some(PROVISIONER)
         && [new, old].iter().all(|volume| volume.get("/spec/local").is_some())
         && generation(new) > generation(old)
 }

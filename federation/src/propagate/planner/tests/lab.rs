@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::quorate::federation::DRAIN_TAINT;
 use quorate_env::Scope;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -103,7 +104,7 @@ impl Lab {
             cluster["status"]["clusterID"] = self.statuses[name].get("clusterID").cloned().unwrap_or_else(|| json!(id));
             cluster["spec"]["paused"] = json!(self.paused.contains(name));
             if self.drained.contains(name) {
-                cluster["spec"]["taints"] = json!([{"key": crate::placement::DRAIN_TAINT, "effect": "NoExecute"}]);
+                cluster["spec"]["taints"] = json!([{"key": DRAIN_TAINT, "effect": "NoExecute"}]);
             }
             let unreachable = planner.inputs.peers.get(name).filter(|it| is_lost && !it.member.is_reachable());
             let member = MemberCluster {

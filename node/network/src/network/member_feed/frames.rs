@@ -9,11 +9,11 @@ use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
+use quorate_api::quorate::media_type::FEED;
 use quorate_env::{Backoff, Env};
 use serde::Deserialize;
 use tower::BoxError;
 
-const MEDIA_TYPE: &str = "application/vnd.quorate.feed";
 /// Members send a bookmark every minute, or every four in a large cluster.
 const SILENCE_MAX: Duration = Duration::from_secs(290);
 const BACKOFF_INITIAL: Duration = Duration::from_millis(200);
@@ -130,7 +130,7 @@ async fn open(path: &str, cursor: Option<&str>, client: &Client, env: &Env) -> R
     let (head, body) = response.into_parts();
     let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
     match head.status {
-        StatusCode::OK if header(CONTENT_TYPE) == Some(MEDIA_TYPE) => Ok(Some(body)),
+        StatusCode::OK if header(CONTENT_TYPE) == Some(FEED) => Ok(Some(body)),
         StatusCode::OK | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => Ok(None),
         refused => {
             let seconds = header(RETRY_AFTER).and_then(|text| text.parse().ok()).unwrap_or(0);

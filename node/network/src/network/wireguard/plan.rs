@@ -174,9 +174,10 @@ fn remote_peer(remote: &Remote) -> Peer {
 
 #[cfg(test)]
 mod tests {
+    use quorate_api::quorate::network::WIREGUARD_KEYS_ANNOTATION;
     use serde_json::{Value, json};
 
-    use super::super::{ENCRYPT_ANNOTATION, KEYS_ANNOTATION};
+    use super::super::ENCRYPT_ANNOTATION;
     use super::*;
     use crate::network::nodes::NodeChange;
 
@@ -212,8 +213,8 @@ mod tests {
 
     #[test]
     fn one_nodes_flag_protects_all_ranges_even_those_without_a_usable_key() {
-        let keys = |text: String| json!({KEYS_ANNOTATION: text});
-        let demanding = json!({ENCRYPT_ANNOTATION: "true", KEYS_ANNOTATION: key(1)});
+        let keys = |text: String| json!({WIREGUARD_KEYS_ANNOTATION: text});
+        let demanding = json!({ENCRYPT_ANNOTATION: "true", WIREGUARD_KEYS_ANNOTATION: key(1)});
         assert!(
             !plan(&[demanding.clone(), keys(key(2))], None).is_active(),
             "its own annotation is from an earlier run"
@@ -229,7 +230,7 @@ mod tests {
         let peers =
             [peer(1, "10.1.0.0/24"), peer(2, "10.96.3.0/24"), peer(3, "10.244.0.0/16"), peer(4, "192.0.2.0/24")];
         let record = json!({"nodes": {"n0": {"address": "244.0.0.9", "acknowledged": key(1)}}, "peers": peers});
-        let plan = plan(&[json!({KEYS_ANNOTATION: format!("{},{}", key(1), key(2))})], Some(record));
+        let plan = plan(&[json!({WIREGUARD_KEYS_ANNOTATION: format!("{},{}", key(1), key(2))})], Some(record));
         assert_eq!(text(&plan.remote_ranges), "244.0.0.0/6, 10.1.0.0/24");
         assert_eq!(plan.peers[0].keepalive(), Some(25));
         assert_eq!(text(&plan.routed_sources), "244.0.0.1/32, 10.1.0.0/24");

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
+use quorate_api::quorate::network::WIREGUARD_PEERS_ANNOTATION;
 use serde::Deserialize;
 use serde_json::Value;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "quorate-wireguard-peers";
-const ANNOTATION: &str = "federation.quorate.io/wireguard-peers";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
@@ -60,7 +60,7 @@ impl Record {
     }
 
     pub(crate) fn of(slice: &Value) -> Result<Self, serde_json::Error> {
-        serde_json::from_str(slice["metadata"]["annotations"][ANNOTATION].as_str().unwrap_or_default())
+        serde_json::from_str(slice["metadata"]["annotations"][WIREGUARD_PEERS_ANNOTATION].as_str().unwrap_or_default())
     }
 
     /// Where the addresses of other clusters are.

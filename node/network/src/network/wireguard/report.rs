@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
+use quorate_api::quorate::network::{WIREGUARD_KEYS_ANNOTATION, WIREGUARD_NETWORKS_ANNOTATION};
 use quorate_env::Clock;
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::keeper::Status;
 use super::plan::{Peer, Plan};
-use super::{ENCRYPT_ANNOTATION, KEYS_ANNOTATION, NETWORKS_ANNOTATION, PORT, Plans};
+use super::{ENCRYPT_ANNOTATION, PORT, Plans};
 use crate::network::liveness::answers;
 use crate::network::tunnel_check::{self, PERIOD, Probes, WRITE_LIMIT};
 use crate::proxy::nft;
@@ -65,8 +66,8 @@ impl Reporter {
                 continue;
             };
             let annotations = json!({
-                KEYS_ANNOTATION: with_commas(&status.keys),
-                NETWORKS_ANNOTATION: with_commas(&status.networks),
+                WIREGUARD_KEYS_ANNOTATION: with_commas(&status.keys),
+                WIREGUARD_NETWORKS_ANNOTATION: with_commas(&status.networks),
                 ENCRYPT_ANNOTATION: demands.then_some("true"),
             });
             let (patch, params) =

@@ -25,6 +25,7 @@ use http::{HeaderName, HeaderValue, Method, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use quorate_api::object::Object;
+use quorate_api::quorate::media_type::RENEWALS;
 use quorate_api::status::Status;
 use quorate_apiserver_admission::Operation;
 use quorate_apiserver_auth::authorize::{Detail, Opinion};
@@ -43,7 +44,6 @@ use crate::request::Lasting;
 use crate::revocation::Revoked;
 use crate::verb::write::{Writer, open};
 
-const MEDIA_TYPE: &str = "application/vnd.quorate.renewals";
 /// On the answer to a renewal: the next ones may be sent as a stream.
 const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
 /// As `2026-01-01T00:00:00.000000Z`.
@@ -75,7 +75,7 @@ impl Answer {
 pub(crate) fn is_asked(call: &Call) -> bool {
     is_node_lease(&call.info)
         && call.parts.method == Method::PATCH
-        && call.parts.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == MEDIA_TYPE)
+        && call.parts.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == RENEWALS)
 }
 
 /// A stream pays only where renewals are many. Those that are audited need a request each.
@@ -133,7 +133,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     });
     let answers = futures::stream::iter([Answer::Committed.frame(call)]).chain(rest);
     let answers = answers.map(|answer| Ok::<_, Infallible>(Frame::data(answer)));
-    let mut response = typed(Body::boxed(StreamBody::new(answers)), MEDIA_TYPE);
+    let mut response = typed(Body::boxed(StreamBody::new(answers)), RENEWALS);
     response.extensions_mut().insert(Charged);
     response.extensions_mut().insert(Lasting);
     Ok(response)

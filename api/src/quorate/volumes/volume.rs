@@ -7,8 +7,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::Annotations;
+use super::Annotations;
 
+/// The provisioner of the built-in class.
 pub const PROVISIONER: &str = "quorate.io/local";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// Keeps the object until the node has deleted the directory, or moved it to the trash.
@@ -30,6 +31,7 @@ pub const MOVING_UNTIL: &str = "quorate.io/moving-until";
 pub const TRASH_SECONDS: &str = "quorate.io/trash-seconds";
 /// The leader's record of the volume's backups.
 pub const BACKUPS: &str = "volumes.quorate.io/backups";
+/// Each new value asks for one backup.
 pub const BACKUP_REQUEST: &str = "volumes.quorate.io/backup-request";
 /// In the failure of a backup that would succeed if the pods were stopped.
 pub const TOO_BUSY: &str = "the volume changes too fast";

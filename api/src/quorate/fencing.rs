@@ -2,7 +2,8 @@
 
 /// Set to `true` on a node that enforces Leases, and on the Lease objects of the protocol.
 pub const FENCING_LABEL: &str = "federation.quorate.io/fencing";
-/// On a pod: the workload whose Lease it needs.
+/// On a pod: the workload, as `KIND/NAME`, whose Lease it needs. The Lease belongs to the workload rather than to the
+/// decision, so that it also holds when one Placement replaces another.
 pub const WORKLOAD_ANNOTATION: &str = "federation.quorate.io/at-most-one";
 /// On a pod: the PlacementDecision that assigns its Lease.
 pub const DECISION_ANNOTATION: &str = "federation.quorate.io/lease-decision";

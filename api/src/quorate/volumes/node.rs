@@ -7,13 +7,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::Annotations;
-use crate::volume::{INSTALLATION, Spec, VolumeId};
+use super::Annotations;
+use super::volume::{INSTALLATION, Spec, VolumeId};
 
 /// In `status.declaredFeatures`, which an older agent overwrites, whereas annotations outlast a downgrade.
 pub const FEATURE: &str = "QuorateVolumeRequests";
 /// Where the agent keeps the directories.
 pub const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
+/// The volumes that the node should back up, separated by commas, the most urgent first.
+pub const BACKUPS_DUE: &str = "volumes.quorate.io/backups-due";
 
 /// Followed by a volume's name. The value goes from [`REQUESTED`] or a [`Deletion`] to [`DONE`], or to an error message.
 pub const DELETE_PREFIX: &str = "delete.volumes.quorate.io/";

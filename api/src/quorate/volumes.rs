@@ -1,7 +1,5 @@
 //! The annotations through which the controllers, the nodes and `quorate volume` manage the built-in class's volumes.
 //!
-//! Knows names and JSON. It does no I/O.
-//!
 //! Start at [`volume`], which says where a volume's data belongs. [`node`] has the requests that bring it there.
 //!
 //! Flow: a command or the provisioner writes the PersistentVolume. A node may read only the volumes of its own pods, so a

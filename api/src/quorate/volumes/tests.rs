@@ -2,13 +2,14 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use crate::Annotations;
-use crate::node::{self, Deletion, Outcome, Request, Task, TrashEntry};
-use crate::volume::{self, Spec, VolumeId};
+use super::Annotations;
+use super::node::{self, Deletion, Outcome, Request, Task, TrashEntry};
+use super::volume::{self, Spec, VolumeId};
 
 #[test]
 fn stored_annotations_are_read() {
-    let golden: BTreeMap<String, Annotations> = node::decode(include_str!("../golden/annotations.json")).unwrap();
+    let golden: BTreeMap<String, Annotations> =
+        node::decode(include_str!("../../../golden/volume-annotations.json")).unwrap();
     let time = Timestamp::UNIX_EPOCH;
     let claim = || "shop/db".to_owned();
 
