@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::background::compaction::Swept;
 use crate::background::readiness::Readiness;
 use crate::background::{fenced, space};
+use crate::backup::Survivor;
 use crate::cluster::bootstrap::{Formed, member_id};
 use crate::cluster::commit::Committer;
 use crate::cluster::election::{self, Elections};
@@ -56,13 +57,15 @@ use crate::state::hash::Points;
 use crate::state::read::Reader;
 use crate::state::watch::Hub;
 use crate::status::{MemberId, cluster_id};
-use crate::{backup, fatal};
+use crate::{LOWEST_LEVEL, backup, fatal};
 use disks::{Disks, disk_error, state_error, thread_error};
 
 /// A replication message has at most so many entries (and about as many bytes as one read of the log).
 const REPLICATE_ENTRIES: u64 = 1024;
 /// A checkpoint's transfer has its own limit; this only must not be shorter.
 const CHECKPOINT_TRANSFER_MS: u64 = 600_000;
+/// In the data directory, while [`has_risen`] reads it.
+const COPY: &str = "level-check";
 /// Tasks are given so long to end.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
@@ -109,13 +112,24 @@ pub(crate) struct Parts {
 /// Open everything and join the group.
 pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts, OpenError> {
     config.validate()?;
-    older_peer::ask_listed(&listed_others(&config), &links_of(&config, &env)).await?;
+    if let Err(refusal) = older_peer::ask_listed(&listed_others(&config), &links_of(&config, &env)).await
+        && !has_risen(&config, &env).await
+    {
+        return Err(refusal);
+    }
     loop {
         // A member that has just been told its number begins anew under that one.
         if let Some(parts) = open_once(config.clone(), env.clone(), &scope).await? {
             return Ok(parts);
         }
     }
+}
+
+/// Whether the data directory is at [`LOWEST_LEVEL`] or above. It reads a copy, since RocksDB writes to what it opens.
+async fn has_risen(config: &Config, env: &Env) -> bool {
+    let (path, sealing, random) = (config.data_dir.clone(), config.sealing.clone(), env.random.clone());
+    let read = move || Survivor::open_doubtful(&path, &path.join(COPY), &sealing, &random)?.feature_level();
+    quorate_env::blocking(read).await.is_ok_and(|level| level >= LOWEST_LEVEL)
 }
 
 async fn open_once(config: Config, env: Env, scope: &Scope) -> Result<Option<Parts>, OpenError> {
@@ -200,6 +214,7 @@ impl Opening {
         let (machine, hub, points) = self.open_machine(&metrics, &room, &fence)?;
         let keeper = self.disks.keeper.clone();
         let log = LogStore::open(self.disks.log.clone(), writer.clone(), keeper).map_err(disk_error(&path))?;
+        let may_be_old = log.last() > 0 && machine.scalars().feature_level < LOWEST_LEVEL;
         let (timing, clock) = (self.links.timing(), &self.env.clock);
         let elections = self.elections(id, &log, &machine);
         let readiness =
@@ -241,6 +256,9 @@ impl Opening {
             return formed.map(|_awaited| None);
         }
         parts.keep_up(&self);
+        if may_be_old {
+            parts.flush_after_rise();
+        }
         if let Some(archive) = self.config.archive.clone() {
             parts.archive(archive, log);
         }

@@ -16,6 +16,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(18);
 /// A watch that stays open for this long has recovered, even if nothing changes.
 const RECOVERED_AFTER: Duration = Duration::from_secs(5);
 
+/// A watch that ends this soon after the one before it, without an event, has failed.
+const FUTILE_WITHIN: Duration = Duration::from_secs(1);
+
 /// The delays between attempts. The server's Retry-After is added to them.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
@@ -62,6 +65,8 @@ pub(crate) struct Retrying {
     /// Since the back-off was last reset.
     attempts: u32,
     attempt_started: Instant,
+    /// When the server last ended the watch, unless an event has come since.
+    last_end: Option<Instant>,
     /// To wait before the next step, so that the consumer learns of a failure first.
     delay: Option<Duration>,
     env: Env,
@@ -77,6 +82,7 @@ impl Retrying {
             state: State::Start,
             attempts: 0,
             attempt_started: env.clock.now(),
+            last_end: None,
             delay: None,
             env: env.clone(),
         }
@@ -95,12 +101,28 @@ impl Retrying {
                     if !matches!(event, Event::Init) && !self.source.is_remote() {
                         self.attempts = 0;
                     }
+                    self.last_end = None;
                     return Ok(event);
                 }
-                Step::Ended if self.source.is_remote() => self.delay = Some(self.back_off(None)),
-                Step::Ended | Step::Advanced => {}
+                Step::Ended => self.ended(),
+                Step::Advanced => {}
                 Step::Failed(failure) => return Err(self.fail(failure).await),
             }
+        }
+    }
+
+    /// A server or proxy that ends every watch at once would otherwise be asked without a pause, and leave a stale cache unnoticed.
+    fn ended(&mut self) {
+        let now = self.env.clock.now();
+        let previous = self.last_end.replace(now);
+        let is_futile = previous.is_some_and(|end| now - end.max(self.attempt_started) < FUTILE_WITHIN);
+
+        if is_futile {
+            let error = Error::NoAnswer("the server ends the watch at once".to_owned());
+            self.health.fail(&Failure { stage: Stage::Read, error }, now);
+        }
+        if is_futile || self.source.is_remote() {
+            self.delay = Some(self.back_off(None));
         }
     }
 

@@ -249,8 +249,15 @@ def all_stopped_and_one_dead():
     seen = Path("log").stat().st_size
     dead.start(OLD)
     until("the complaint", lambda: b"takes no part until it is upgraded" in Path("log").read_bytes()[seen:])
-    majority[0].stop()
-    majority[0].start(NEW).await_ready()
+    for member in majority:
+        member.process.kill()
+        member.process.wait()
+    refused = attempt(OLD, "server", *majority[0].identity, *majority[0].flags, timeout=DEADLINE)
+    assert "feature level 9" in refused.stderr, refused.stderr
+    for member in majority:
+        member.start(NEW)
+    for member in majority:
+        member.await_ready()
     run("kubectl", "create", "configmap", "later")
     assert not succeeds("kubectl", dead.server, "--request-timeout=5s", "get", "configmap", "later")
 

@@ -81,7 +81,7 @@ impl Readiness {
         } else if self.is_stuck() {
             Some("it is behind the leader")
         } else if (1..LOWEST_LEVEL).contains(&self.machine.scalars().feature_level) {
-            Some("the leader holds the feature level below 9; run `quorate upgrade --finish`")
+            Some("the leader holds the feature level below 9; upgrade the leader too")
         } else {
             (findings.writes >= limit).then_some("writes wait, and none completes")
         }

@@ -108,6 +108,10 @@ impl Survivor {
         &self.name
     }
 
+    pub(crate) fn feature_level(&self) -> Result<u32, BackupError> {
+        Ok(self.read(mvcc::scalars)?.feature_level)
+    }
+
     /// Name and peer address of every member, by this one's log.
     pub fn members(&self) -> Result<Vec<(String, String)>, BackupError> {
         let membership = self.read(machine::applied)?.membership;

@@ -185,6 +185,18 @@ impl Parts {
         spawn("placement", Box::pin(placement::run(leader, self.group.clone())));
     }
 
+    /// A start reads the level from the state, not from the log. After a crash, an older binary would otherwise open the
+    /// directory again, and this one would yield to an older peer.
+    pub(super) fn flush_after_rise(&self) {
+        let machine = self.machine.clone();
+        self.scope.spawn_until_cancelled("first-rise", async move {
+            machine.reaches_lowest_level().await;
+            if let Err(error) = machine.flush().await {
+                tracing::warn!(%error, "the state was not flushed after the feature level rose");
+            }
+        });
+    }
+
     fn prober(&self) -> Prober {
         Prober {
             routes: self.routes.clone(),

@@ -129,12 +129,12 @@ impl StateMachine {
         &self.0.pause
     }
 
-    /// Follow the index of the last applied entry.
     /// Also resolves when the store ends.
     pub(crate) async fn reaches_lowest_level(&self) {
         self.subscribe_scalars().wait_for(|scalars| scalars.feature_level >= crate::LOWEST_LEVEL).await.ok();
     }
 
+    /// Follow the index of the last applied entry.
     pub(crate) fn subscribe_applied(&self) -> tokio::sync::watch::Receiver<u64> {
         self.0.applied_index.subscribe()
     }

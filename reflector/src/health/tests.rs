@@ -85,6 +85,10 @@ async fn only_a_watch_that_keeps_failing_is_logged_and_its_failures_are_counted(
     let only_lists = logged(|watch| watch.relist_if(|_| true), |_, is_watch| if is_watch { 500 } else { 200 }).await;
     assert_eq!(levels(&only_lists), ["WARN"], "a list is no recovery");
 
+    let ended_at_once = logged(|watch| watch, |_, is_watch| if is_watch { 204 } else { 200 }).await;
+    assert_eq!(levels(&ended_at_once), ["WARN"]);
+    assert!(ended_at_once[0].contains("the server ends the watch at once"), "{ended_at_once:?}");
+
     let flapping = logged(|watch| watch, |second, _| if second % 90 < 30 { 503 } else { 200 }).await;
     assert_eq!(levels(&flapping), ["WARN", "INFO", "WARN", "INFO"], "of seven outages");
 }

@@ -60,6 +60,31 @@ async fn the_refusal_comes_before_the_data_directory_is_made() {
     scope.cancel();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn members_whose_level_has_risen_restart_together_beside_an_older_one() {
+    let (network, home) = (SimulatedNetwork::default(), tempfile::tempdir().unwrap());
+    let open = async |name: &str| {
+        let on_disk = Config { data_dir: home.path().join(name), disk: Disk::RocksDb, ..config(name, &network) };
+        Store::open(on_disk, Env::real(), Scope::root("test")).await.unwrap()
+    };
+    let stores = join_all(NAMES.map(&open)).await;
+    eventually(|| stores.iter().all(Store::is_ready)).await;
+    join_all(stores.into_iter().map(Store::close)).await;
+
+    // With an empty state it reports level 0, so it cannot vouch for the rise.
+    let scope = Scope::root("old");
+    let waiting = Store::open(config("c", &network), Env::real(), scope.clone());
+    scope.spawn("c", async { drop(waiting.await) });
+    eventually(|| network.reach("a:1", "c:1").is_ok()).await;
+    network.reach("a:1", "c:1").unwrap().changer.group.members.update_own(|own| own.feature_level = 8);
+
+    let stores = join_all(["a", "b"].map(&open)).await;
+    eventually(|| stores.iter().all(Store::is_ready)).await;
+    assert!(!home.path().join("a/level-check").exists());
+    join_all(stores.into_iter().map(Store::close)).await;
+    scope.cancel();
+}
+
 #[tokio::test(start_paused = true)]
 async fn after_the_rise_an_older_member_gets_no_log_and_no_vote_until_it_is_upgraded() {
     let network = SimulatedNetwork::default();
