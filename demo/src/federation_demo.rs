@@ -8,9 +8,9 @@ use anyhow::Result;
 use self::Line::{Await, Lab, Load, Report, Run, Show};
 use crate::federation::Federation;
 use crate::tools::repository;
-use quorate_env::answer;
 use quorate_lab::await_until::await_until;
 use quorate_lab::process::Process;
+use quorate_terminal::answer;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 

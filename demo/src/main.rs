@@ -9,9 +9,9 @@ use quorate_demo::cluster::{Cluster, Runtime};
 use quorate_demo::federation::Federation;
 use quorate_demo::tools::Tools;
 use quorate_demo::{federation_demo, scenario};
-use quorate_env::answer;
 use quorate_lab::interrupt;
 use quorate_lab::lab::{Lab, leftovers};
+use quorate_terminal::answer;
 
 const MEMBERS: usize = 3;
 const NODES: usize = 2;

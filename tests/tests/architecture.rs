@@ -72,7 +72,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-lab", BTreeSet::from(["quorate-env", "quorate-terminal"])),
         ("quorate-scenario", leaf.into_iter().chain(["quorate-lab", "quorate-terminal"]).collect()),
         // These ship, and must link no server.
-        ("quorate-demo", BTreeSet::from(["quorate-env", "quorate-lab"])),
+        ("quorate-demo", BTreeSet::from(["quorate-lab", "quorate-terminal"])),
         ("quorate-chaos", BTreeSet::from(["quorate-scenario", "quorate-terminal"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
@@ -320,7 +320,7 @@ fn files_stay_below_their_bound() {
 
 #[test]
 fn placement_decides_without_locks_clocks_or_requests() {
-    let home = repository().join("federation/src/propagate");
+    let home = repository().join("federation/src/propagate/decisions");
     let modules = ["fit", "homes", "moving", "next_record", "placing", "shares"];
     let files = modules.map(|module| home.join(format!("{module}.rs")));
 

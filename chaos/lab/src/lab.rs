@@ -17,7 +17,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use quorate_env::answer;
+use quorate_terminal::answer;
 
 use crate::await_until::await_uninterrupted;
 use crate::process::run_words;

@@ -10,9 +10,9 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use crate::cluster::Cluster;
 use crate::history::{History, Recorder};
 use crate::kubectl::text;
-use quorate_env::answer;
 use quorate_lab::await_until::{await_true, await_until};
 use quorate_lab::process::Process;
+use quorate_terminal::answer;
 
 /// A new leader must have served within this.
 const SERVE_AGAIN: Duration = Duration::from_secs(1);
