@@ -19,8 +19,8 @@ use crate::{Bindings, Error, Outcome, REQUEST_COST_MAX, Value, syntax};
 const DEPTH_MAX: usize = 2 * syntax::DEPTH_MAX;
 
 pub(crate) fn run<'a>(root: &Node, bindings: &mut Bindings<'a>, depth: usize) -> Outcome<'a> {
-    let mut machine =
-        Machine { bindings, locals: Vec::new(), meter: Meter::default(), patterns: Recent::default(), depth };
+    let meter = bindings.cost_limit.map_or_else(Meter::default, Meter::with_limit);
+    let mut machine = Machine { bindings, locals: Vec::new(), meter, patterns: Recent::default(), depth };
     Outcome { value: machine.eval(root), cost: machine.meter.spent() }
 }
 

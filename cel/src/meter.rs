@@ -39,25 +39,36 @@ pub(crate) fn no_overload<T>() -> Result<T, Error> {
     fail("no such overload")
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Meter {
     cost: u64,
     work: u64,
+    cost_limit: u64,
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Self::with_limit(CALL_COST_MAX)
+    }
 }
 
 impl Meter {
+    pub(crate) fn with_limit(cost_limit: u64) -> Self {
+        Self { cost: 0, work: 0, cost_limit: cost_limit.min(CALL_COST_MAX) }
+    }
+
     pub(crate) fn spent(&self) -> u64 {
-        self.cost.max((self.work.saturating_sub(WORK_UNBILLED) / WORK_PER_COST).min(CALL_COST_MAX + 1))
+        self.cost.max((self.work.saturating_sub(WORK_UNBILLED) / WORK_PER_COST).min(self.cost_limit + 1))
     }
 
     pub(crate) fn charge(&mut self, cost: u64) -> Result<(), Error> {
         self.cost = self.cost.saturating_add(cost);
-        if self.cost > CALL_COST_MAX { Err(Error::CostLimit) } else { Ok(()) }
+        if self.cost > self.cost_limit { Err(Error::CostLimit) } else { Ok(()) }
     }
 
     pub(crate) fn work(&mut self, steps: usize) -> Result<(), Error> {
         self.work = self.work.saturating_add(steps as u64);
-        if self.work > CALL_COST_MAX * WORK_PER_COST { Err(Error::CostLimit) } else { Ok(()) }
+        if self.work > self.cost_limit * WORK_PER_COST { Err(Error::CostLimit) } else { Ok(()) }
     }
 
     pub(crate) fn read(&mut self, bytes: usize) -> Result<(), Error> {

@@ -176,6 +176,7 @@ pub struct Bindings<'a> {
     pub(crate) computed: BTreeMap<&'a str, Result<Value<'a>, Error>>,
     /// What composed variables have cost since the last outcome.
     pub(crate) unbilled: u64,
+    pub(crate) cost_limit: Option<u64>,
 }
 
 impl<'a> Bindings<'a> {
@@ -187,6 +188,11 @@ impl<'a> Bindings<'a> {
         self.globals.retain(|global| global.0 != name);
         self.globals.push((name, value));
         self
+    }
+
+    /// Stops each expression at this cost, if that is below [`crate::CALL_COST_MAX`].
+    pub fn with_cost_limit(self, cost_limit: u64) -> Self {
+        Self { cost_limit: Some(cost_limit), ..self }
     }
 
     pub fn with_authorizer(self, request_resource: Question) -> Self {

@@ -71,7 +71,7 @@ impl Selector {
         let program = self.program.get_or_init(|| ENVIRONMENT.compile(&self.source).map_err(|why| why.to_string()));
         let program = program.as_ref().map_err(|why| format!("CEL compile error: {why}"))?;
         let device = quorate_cel::Value::device(driver, device).map_err(|why| format!("CEL runtime error: {why}"))?;
-        let outcome = program.eval(&mut Bindings::new().with("device", device));
+        let outcome = program.eval(&mut Bindings::new().with("device", device).with_cost_limit(MAX_COST));
         spent.fetch_add(outcome.cost, Ordering::Relaxed);
         if outcome.cost > MAX_COST || matches!(outcome.value, Err(quorate_cel::Error::CostLimit)) {
             self.is_too_costly.store(true, Ordering::Relaxed);
@@ -98,5 +98,23 @@ impl Memo {
         let results: Results = (0..devices).map(|_| OnceLock::new()).collect();
         known.push((Arc::clone(selector), Arc::clone(&results)));
         results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_selector_stops_at_its_cost_limit() {
+        let selector = Selectors::default().intern("lists.range(300).all(a, lists.range(300).all(b, a + b >= 0))");
+        let spent = AtomicU64::new(0);
+
+        let refusal = selector.matches("d", &json!({}), &spent).unwrap_err();
+
+        assert!(refusal.starts_with("too costly"), "{refusal}");
+        assert!((MAX_COST..2 * MAX_COST).contains(&spent.load(Ordering::Relaxed)), "{spent:?}");
     }
 }
