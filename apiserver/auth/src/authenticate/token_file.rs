@@ -26,6 +26,10 @@ impl TokenFile {
         // A byte order mark would become part of the first token.
         let text = quorate_api::config_file::without_bom(text);
         for (number, line) in (1_usize..).zip(text.lines()).filter(|(_, line)| !line.is_empty()) {
+            // kube-apiserver has no comments: a user whose line was commented out would only have to prefix the token.
+            if line.trim_start().starts_with('#') {
+                continue;
+            }
             let cells = cells(line).ok_or(number)?;
             let [token, user, uid, more @ ..] = &cells[..] else { return Err(number) };
             let groups: Vec<&str> = more.iter().take(1).flat_map(|groups| groups.split(',')).collect();
@@ -34,7 +38,6 @@ impl TokenFile {
             let doubts = [
                 (token.is_empty(), "the line has no token and is skipped"),
                 (is_repeated, "the token is also on an earlier line, which this one replaces"),
-                (token.starts_with('#'), "token files have no comments, so this token is valid; delete the line"),
                 (more.iter().skip(1).any(|cell| !cell.is_empty()), "only the fourth column has groups; quote them all"),
                 (cells.iter().any(|cell| cell.trim() != cell), "spaces around a value are part of it; remove them"),
             ];
@@ -73,8 +76,15 @@ mod tests {
     }
 
     #[test]
+    fn a_line_that_is_commented_out_has_no_token() {
+        let file =
+            TokenFile::parse("# Left in May\n#old,ann,1\n #older,bob,2\nnew,cy,3", |_, why| panic!("{why}")).unwrap();
+        assert_eq!(file.0.into_values().map(|identity| identity.user).collect::<Vec<_>>(), ["cy"]);
+    }
+
+    #[test]
     fn a_likely_mistake_is_logged_with_its_line() {
-        for line in ["t,b,2", "u,b,2,dev,ops", "u ,b,2", "#u,b,2", ",b,2"] {
+        for line in ["t,b,2", "u,b,2,dev,ops", "u ,b,2", ",b,2"] {
             let mut warned = Vec::new();
             TokenFile::parse(&format!("t,a,1,\"dev,ops\"\n{line}"), |number, _| warned.push(number)).unwrap();
             assert_eq!(warned, [2], "{line}");
