@@ -216,9 +216,14 @@ async fn a_member_that_crashed_answers_probes_without_a_quorum() {
     let (alone, _scope) = group.open(name).await;
 
     let anonymous = async |path| alone.by(Identity::anonymous(), Method::GET, path, &json!(null)).await.code;
-    for (path, expected) in
-        [("/livez", 200), ("/readyz", 500), ("/healthz", 500), ("/readyz/etcd", 403), ("/metrics", 403)]
-    {
+    for (path, expected) in [
+        ("/livez", 200),
+        ("/readyz", 500),
+        ("/healthz", 500),
+        ("/readyz/etcd", 503),
+        ("/metrics", 503),
+        ("/version", 503),
+    ] {
         assert_eq!(anonymous(path).await, expected, "{path}");
     }
 

@@ -15,6 +15,7 @@ use quorate_apiserver_auth::authorize::{Detail, Opinion, message};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::identity::{ANONYMOUS, Identity};
 
+use super::gate;
 use crate::call::Call;
 use crate::fairness::{Seat, Starting, Unseat};
 use crate::request::stages::Stage;
@@ -148,7 +149,7 @@ pub(super) async fn authorize(call: &Call) -> Result<(), Rejection> {
     let attributes = call.attributes();
     let (clock, metrics) = (&call.server.env().clock, call.server.access_metrics());
     let detail = if call.audit.is_on() { Detail::Explained } else { Detail::Bare };
-    let began = clock.now();
+    let (began, awaited_roles) = (clock.now(), call.server.authorizer().awaits_roles());
     let verdict = call.server.authorizer().judge(&attributes, detail).await;
     let (time, is_allowed) = (clock.now() - began, verdict.opinion == Opinion::Allow);
     match (verdict.opinion, verdict.error()) {
@@ -161,6 +162,10 @@ pub(super) async fn authorize(call: &Call) -> Result<(), Rejection> {
         }
     }
     call.audit.authorized(is_allowed, &verdict.reason);
+    // The paths that pass the gate in any state get here without roles, which might have allowed the request.
+    if awaited_roles && verdict.opinion == Opinion::None {
+        return Err(gate::roles_unread().into());
+    }
     if !is_allowed {
         return Err(message::forbidden(&attributes, &verdict.reason).into());
     }

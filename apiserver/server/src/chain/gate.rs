@@ -89,7 +89,11 @@ pub(crate) async fn can_judge(call: &Call) -> Result<(), Status> {
     if call.server.authorizer().can_judge(&call.identity).await {
         return Ok(());
     }
-    Err(unavailable("this member has not read the roles and bindings yet"))
+    Err(roles_unread())
+}
+
+pub(super) fn roles_unread() -> Status {
+    unavailable("this member has not read the roles and bindings yet")
 }
 
 fn unavailable(why: &str) -> Status {
