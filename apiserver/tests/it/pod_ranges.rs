@@ -202,3 +202,21 @@ async fn a_node_gets_back_a_former_range_that_is_still_held() {
     delete(&world, "moves").await;
     create(&world, "moves", Some("10.244.0.0/24")).await.expect(201);
 }
+
+#[tokio::test(start_paused = true)]
+async fn ranges_outside_the_pod_network_do_not_overlap() {
+    let world = small().await;
+    create(&world, "first", Some("10.9.0.0/24")).await.expect(201);
+    for range in ["10.9.0.128/25", "10.9.0.0/16"] {
+        let refusal = create(&world, "other", Some(range)).await.expect(403).message();
+        assert!(refusal.ends_with("overlaps 10.9.0.0/24 of another node; choose another range"), "{refusal}");
+    }
+    create(&world, "beside", Some("10.9.1.0/25")).await.expect(201);
+
+    delete_ready(&world, "first").await;
+    create(&world, "first", Some("10.9.0.0/25")).await.expect(201);
+
+    let (one, two) =
+        tokio::join!(create(&world, "one", Some("10.8.0.0/24")), create(&world, "two", Some("10.8.0.0/23")));
+    assert_eq!((one.code.min(two.code), one.code.max(two.code)), (201, 403));
+}

@@ -1,10 +1,10 @@
 //! Ranges of another size than the cluster gives out. Their Nodes also take the records of the usual ranges that they
-//! overlap, so that none of those is given out.
+//! overlap, so that none of those is given out. A range outside the pod network is compared with all that are taken.
 
 use ipnet::Ipv4Net;
 use quorate_api::name::GroupResource;
 use quorate_api::status::Status;
-use quorate_apiserver_storage::record::Record;
+use quorate_apiserver_storage::record::{FORMAT, Record};
 use quorate_apiserver_storage::{Storage, key};
 use quorate_raft_store::Op;
 
@@ -68,12 +68,32 @@ pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> R
         }
         guards = guards.and(rewritten(*usual, known.as_ref(), Some(owner)));
     }
-    let others = if covered.is_empty() { Vec::new() } else { taken_ranges(storage).await? };
-    let is_covered = |other: Ipv4Net| covered.iter().any(|(usual, _)| *usual == other);
-    match others.into_iter().find(|other| overlap(*other, range) && !is_covered(*other)) {
-        Some(other) => refuse(format!("pod CIDR {range} overlaps {other} of another node; choose another range")),
-        None => Ok(guards),
+
+    let networks = added::networks(storage).await?.0;
+    if !networks.iter().any(|network| network.cidr.contains(&range)) && is_recorded(storage).await? {
+        guards = guards.and(outside(storage, node).await?);
+    } else if covered.is_empty() {
+        return Ok(guards);
     }
+
+    let is_covered = |other: Ipv4Net| covered.iter().any(|(usual, _)| *usual == other);
+    for other in taken_ranges(storage).await?.into_iter().filter(|other| overlap(*other, range) && !is_covered(*other))
+    {
+        // A former range of the same node may still be held.
+        if read(storage, range_key(other)).await?.is_some_and(|owner| owner.text != node) {
+            return refuse(format!("pod CIDR {range} overlaps {other} of another node; choose another range"));
+        }
+    }
+    Ok(guards)
+}
+
+/// Ranges outside the pod network share no usual range, so all write one record, and two concurrent ones conflict.
+async fn outside(storage: &Storage, node: &str) -> Result<Guards, Status> {
+    let key = key::internal("network", "outside-pods");
+    let compare = unchanged(key.clone(), read(storage, key.clone()).await?.as_ref());
+    let mark = Op::Put { key, value: format!("{FORMAT} {node}").into(), ttl: None };
+
+    Ok(Guards { compares: vec![compare], ops: vec![mark], ..Guards::default() })
 }
 
 pub(super) fn owner(usual: Ipv4Net, node: &str, range: Ipv4Net) -> &str {
