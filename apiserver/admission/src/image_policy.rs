@@ -10,7 +10,7 @@ use quorate_api::status::Status;
 use quorate_api::validate::qualified_name;
 use quorate_apiserver_auth::access::Kit;
 use quorate_apiserver_auth::access::expiring::{Expiring, key};
-use quorate_apiserver_auth::access::remote::Remote;
+use quorate_apiserver_auth::access::remote::{Remote, Unanswered};
 use quorate_apiserver_registry::display::items_at;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -82,17 +82,20 @@ impl ImagePolicy {
                     reason => format!("image policy webhook backend denied one or more images: {reason}"),
                 }
             }
-            Err(why) if self.fails_open => {
+            Err(why @ Unanswered::QueueTimeout) => {
+                return Err(Status::too_many_requests(format!("image policy: {why}"), 1));
+            }
+            Err(Unanswered::Failed(why)) if self.fails_open => {
                 tracing::warn!(namespace = request.namespace, pod = request.name, why, "images are let in unchecked");
                 annotate("failed-open", "true");
                 return Ok(());
             }
-            Err(why) => why,
+            Err(Unanswered::Failed(why)) => why,
         };
         Err(forbidden(request, Some(pod), &why))
     }
 
-    async fn verdict(&self, request: &AdmissionRequest<'_>, review: String) -> Result<Arc<Verdict>, String> {
+    async fn verdict(&self, request: &AdmissionRequest<'_>, review: String) -> Result<Arc<Verdict>, Unanswered> {
         let (digest, clock) = (key(&review), request.clock());
         if let Some(verdict) = self.remembered.get(&digest, clock.now()) {
             return Ok(verdict);
@@ -101,8 +104,8 @@ impl ImagePolicy {
         request.context.progress.waited.lock().get_or_insert_default();
         // By namespace, since one controller creates the pods of all tenants.
         let status = self.remote.ask_for(request.namespace, review).await?;
-        let verdict =
-            Arc::new(Verdict::deserialize(status).map_err(|why| format!("the response is not a valid review: {why}"))?);
+        let invalid = |why| Unanswered::Failed(format!("the response is not a valid review: {why}"));
+        let verdict = Arc::new(Verdict::deserialize(status).map_err(invalid)?);
         let lasts = if verdict.allowed { self.yes_lasts } else { self.no_lasts };
         self.remembered.put(digest, Arc::clone(&verdict), clock.now() + lasts);
         Ok(verdict)

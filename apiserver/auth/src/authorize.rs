@@ -179,6 +179,14 @@ impl Authorizer {
         self.ask(&chain, attributes, detail, &mut heard).await
     }
 
+    /// Whether an authorizer other than a webhook allows it, whatever the webhooks say.
+    pub fn allows_locally(&self, attributes: &Attributes<'_>) -> bool {
+        self.chain.load().0.iter().any(|(_, link)| match link {
+            Link::Local(local) => self.decide(*local, attributes, Detail::Bare).opinion == Opinion::Allow,
+            Link::Webhook(_) => false,
+        })
+    }
+
     /// `heard` keeps what the webhooks say, in their order: none is asked twice.
     async fn ask(&self, chain: &Chain, asked: &Attributes<'_>, detail: Detail, heard: &mut Vec<Verdict>) -> Verdict {
         let (mut verdict, mut webhooks) = (Verdict::default(), 0);

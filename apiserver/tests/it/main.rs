@@ -44,6 +44,7 @@ mod reads;
 mod remote;
 mod requests;
 mod restriction;
+mod review_webhooks;
 mod revocation;
 mod rights;
 mod seed_probes;

@@ -1,6 +1,7 @@
 //! A webhook that answers reviews: of tokens, of access, or of images.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +19,17 @@ const MAX_REPLY_BYTES: usize = 1 << 20;
 /// Between attempts, while the webhook says that it is busy or broken, or drops the connection.
 const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
+/// Why a review has no answer.
+#[derive(Debug, thiserror::Error)]
+pub enum Unanswered {
+    /// The webhook's failure policy applies.
+    #[error("{0}")]
+    Failed(String),
+    /// The webhook works, and was not asked. No failure policy applies, or a client could skip it by sending many requests.
+    #[error("too many calls to the webhook are waiting; try again later")]
+    QueueTimeout,
+}
+
 #[derive(Debug)]
 pub struct Remote {
     client: Client,
@@ -25,6 +37,7 @@ pub struct Remote {
     pauses: [Duration; 2],
     calls: Semaphore,
     tenant_shares: KeyedSemaphore<{ MAX_CALLS / 2 }>,
+    last_call_failed: AtomicBool,
     clock: Clock,
 }
 
@@ -37,6 +50,7 @@ impl Remote {
             pauses: PAUSES,
             calls: Semaphore::new(MAX_CALLS),
             tenant_shares: KeyedSemaphore::new(),
+            last_call_failed: AtomicBool::new(false),
             clock: kit.env.clock.clone(),
         })
     }
@@ -45,14 +59,17 @@ impl Remote {
         Self { pauses: [first, first * 3 / 2], ..self }
     }
 
-    /// The status that it gives the review.
-    pub async fn ask(&self, review: String) -> Result<Value, String> {
-        self.call(review).await.map_err(|failure| failure.message)
+    /// The status that it gives the review. A failure has the response's status code, or 503 if there is no valid response.
+    pub(crate) async fn call(&self, review: String) -> Result<Value, Status> {
+        self.status_of(async {
+            let _turn = self.calls.acquire().await.map_err(Status::internal)?;
+            self.post(review.into()).await
+        })
+        .await
     }
 
-    /// The same, where a failure has the response's status code, or 503 if there is no valid response.
-    pub(crate) async fn call(&self, review: String) -> Result<Value, Status> {
-        let answer = self.clock.timeout(self.limit, self.post(review.into())).await;
+    async fn status_of(&self, response: impl Future<Output = Result<Bytes, Status>>) -> Result<Value, Status> {
+        let answer = self.clock.timeout(self.limit, response).await;
         let body = answer.map_err(|_elapsed| Status::service_unavailable("context deadline exceeded"))??;
         let mut review: Map<String, Value> = serde_json::from_slice(&body)
             .map_err(|why| Status::service_unavailable(format!("the response is not a valid review: {why}")))?;
@@ -66,17 +83,23 @@ impl Remote {
         }
     }
 
-    /// [`Self::ask`] within the tenant's share of the calls.
-    pub async fn ask_for(&self, tenant: &str, review: String) -> Result<Value, String> {
-        let asking = async {
-            let _share = self.tenant_shares.acquire(tenant).await;
-            self.ask(review).await
+    /// The status of the review, within the tenant's share of the calls. The wait does not shorten the webhook's time.
+    pub async fn ask_for(&self, tenant: &str, review: String) -> Result<Value, Unanswered> {
+        let turn = async { (self.tenant_shares.acquire(tenant).await, self.calls.acquire().await) };
+        let Ok(_turn) = self.clock.timeout(self.limit / 2, turn).await else {
+            return Err(if self.last_call_failed.load(Ordering::Relaxed) {
+                Unanswered::Failed("context deadline exceeded".to_owned())
+            } else {
+                Unanswered::QueueTimeout
+            });
         };
-        self.clock.timeout(self.limit, asking).await.map_err(|_elapsed| "context deadline exceeded")?
+
+        let status = self.status_of(self.post(review.into())).await;
+        self.last_call_failed.store(status.is_err(), Ordering::Relaxed);
+        status.map_err(|failure| Unanswered::Failed(failure.message))
     }
 
     async fn post(&self, review: Bytes) -> Result<Bytes, Status> {
-        let _turn = self.calls.acquire().await.map_err(Status::internal)?;
         let query = format!("timeout={:?}", self.limit);
         let mut pauses = self.pauses.into_iter();
         loop {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{Opinion, Verdict};
 use crate::access::expiring::{self, Expiring};
-use crate::access::remote::Remote;
+use crate::access::remote::{Remote, Unanswered};
 use crate::access::{Kit, condition, require};
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(30);
@@ -111,11 +111,17 @@ impl Webhook {
 
     pub(super) async fn judge(&self, attributes: &Attributes<'_>) -> Verdict {
         let verdict = self.ask(attributes.identity.tenant(), spec(attributes)).await;
-        verdict.unwrap_or_else(|why| Verdict { opinion: self.on_failure, errors: vec![why], ..Verdict::default() })
+        verdict.unwrap_or_else(|why| {
+            let opinion = match why {
+                Unanswered::Failed(_) => self.on_failure,
+                Unanswered::QueueTimeout => Opinion::Deny,
+            };
+            Verdict { opinion, errors: vec![why.to_string()], ..Verdict::default() }
+        })
     }
 
-    async fn ask(&self, tenant: &str, mut spec: Value) -> Result<Verdict, String> {
-        if !self.is_for(&spec)? {
+    async fn ask(&self, tenant: &str, mut spec: Value) -> Result<Verdict, Unanswered> {
+        if !self.is_for(&spec).map_err(Unanswered::Failed)? {
             return Ok(Verdict::default());
         }
         if self.version == "v1beta1" {
@@ -138,7 +144,8 @@ impl Webhook {
         let status = self.remote.ask_for(tenant, review).await;
         let result = if status.is_ok() { "success" } else { "error" };
         self.kit.metrics.webhook_evaluations.with_label_values(&[self.name.as_str(), result]).inc();
-        let Answer { allowed, denied, reason } = serde_json::from_value(status?).map_err(|why| why.to_string())?;
+        let Answer { allowed, denied, reason } =
+            serde_json::from_value(status?).map_err(|why| Unanswered::Failed(why.to_string()))?;
         let (opinion, lifetime) = match (allowed, denied) {
             (_, true) => (Opinion::Deny, self.refused_for),
             (true, false) => (Opinion::Allow, self.allowed_for),

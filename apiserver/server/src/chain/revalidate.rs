@@ -2,7 +2,8 @@
 //!
 //! A task for each stream repeats authentication, impersonation and authorization, and cancels the request's [`Revoked`] at a
 //! refusal. A handler that takes that extension ends its response in order, as watches do. Any other response is broken off
-//! by [`enforce`], and an upgraded connection by its socket. A failure of the store or of a webhook is not a refusal.
+//! by [`enforce`], and an upgraded connection by its socket. A failure of the store is not a refusal, and that of
+//! a webhook only for a stream that has lost a right which needed no webhook.
 
 use std::sync::Arc;
 
@@ -27,6 +28,9 @@ use crate::verb::write::renewal;
 /// The longest life of a feed, a stream of renewals, and a watch without `timeoutSeconds`.
 const NODE_STREAM_SECONDS: i64 = 3600;
 
+/// Which of the [`needed_rights`] the stream had without a webhook when they were last confirmed.
+type LocalRights = [bool; 2];
+
 /// The headers of a request that may become a stream, before the filters remove its credentials from them.
 pub(super) fn presented(call: &Call) -> Option<HeaderMap> {
     let extensions = &call.parts.extensions;
@@ -44,6 +48,9 @@ pub(super) fn start(call: &mut Call, presented: Option<HeaderMap>) {
         copy.parts.extensions.insert(peer.clone());
     }
 
+    let authorizer = call.server.authorizer();
+    let local_rights = needed_rights(call).map(|right| right.is_some_and(|right| authorizer.allows_locally(&right)));
+
     // A node's token is shared by all its watches.
     let extensions = &mut call.parts.extensions;
     let revoked = extensions.get::<Revoked>().map(|node| node.0.child_token()).unwrap_or_default();
@@ -51,7 +58,7 @@ pub(super) fn start(call: &mut Call, presented: Option<HeaderMap>) {
     extensions.insert(Revoked(revoked.clone()));
     extensions.insert(Revalidation { revoked: revoked.clone(), _task: Arc::new(ended.clone().drop_guard()) });
 
-    let checking = until_refused(copy, headers).map(move |()| revoked.cancel()).boxed();
+    let checking = until_refused(copy, headers, local_rights).map(move |()| revoked.cancel()).boxed();
     call.server.requests().spawn_until_cancelled("revalidation", async move {
         ended.run_until_cancelled(checking).await;
     });
@@ -71,14 +78,14 @@ fn is_ordinary_node_stream(call: &Call) -> bool {
     certificate.is_some_and(|certificate| certificate.not_after > call.now().as_second() + NODE_STREAM_SECONDS)
 }
 
-async fn until_refused(mut call: Call, headers: HeaderMap) {
+async fn until_refused(mut call: Call, headers: HeaderMap, mut local_rights: LocalRights) {
     let streams = call.server.open_streams().clone();
     let clock = call.server.env().clock.clone();
     loop {
         clock.sleep(streams.period()).await;
 
         call.parts.headers = headers.clone();
-        if let Err(refusal) = check(&mut call).boxed().await
+        if let Err(refusal) = check(&mut call, &mut local_rights).boxed().await
             && matches!(refusal.code, 401 | 403)
         {
             let grace = call.routes.resource(&call.info).and_then(|route| (route.grace)(&call.info));
@@ -92,7 +99,7 @@ async fn until_refused(mut call: Call, headers: HeaderMap) {
     }
 }
 
-async fn check(call: &mut Call) -> Result<(), Status> {
+async fn check(call: &mut Call, local_rights: &mut LocalRights) -> Result<(), Status> {
     let server = call.server.clone();
     call.identity = match server.authenticator().revalidate(&call.parts, &call.info.path, &server).await {
         Ok(identity) => identity,
@@ -101,18 +108,27 @@ async fn check(call: &mut Call) -> Result<(), Status> {
     deleted_nodes::refuse(call).await?;
     filters::impersonate(call).await?;
 
-    // A WebSocket begins with GET, and needs `create` as well.
+    for (right, was_local) in needed_rights(call).into_iter().zip(local_rights) {
+        let Some(right) = right else { continue };
+        let verdict = server.authorizer().judge(&right, Detail::Bare).await;
+        let is_local = server.authorizer().allows_locally(&right);
+
+        if verdict.opinion == Opinion::Allow {
+            *was_local = is_local;
+        } else if verdict.errors.is_empty() || (*was_local && !is_local) {
+            return Err(message::forbidden(&right, &verdict.reason));
+        }
+    }
+    Ok(())
+}
+
+/// A WebSocket begins with GET, and needs `create` as well.
+fn needed_rights(call: &Call) -> [Option<Attributes<'_>>; 2] {
     let asked = call.attributes();
     let enters_pod =
         matches!((asked.group, asked.resource, asked.subresource), ("", "pods", "exec" | "attach" | "portforward"));
     let creation = enters_pod.then_some(Attributes { verb: "create", ..asked });
-    for attributes in std::iter::once(asked).chain(creation) {
-        let verdict = server.authorizer().judge(&attributes, Detail::Bare).await;
-        if verdict.opinion != Opinion::Allow && verdict.errors.is_empty() {
-            return Err(message::forbidden(&attributes, &verdict.reason));
-        }
-    }
-    Ok(())
+    [Some(asked), creation]
 }
 
 /// Hands the request's [`Revalidation`] to whatever outlives the request.
