@@ -2,12 +2,18 @@
 //!
 //! The planner proves a reclaim with the built-in filters. Another scheduler may refuse the node for a reason of its own, and the
 //! victims' replacements would then be evicted again and again, or wait for ever beside idle capacity.
+//!
+//! The count of reclaims is also a condition of the pod, from which the next leader takes it. Timers start again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_api::condition;
+use serde_json::Value;
 use tokio::time::Instant;
 
+use super::model::{Pod, RECLAIMS};
+use super::units::Pods;
 use crate::link::Reclaim;
 
 /// The most reclaims for one pod or gang.
@@ -42,6 +48,26 @@ impl Foreign {
         });
     }
 
+    /// Takes over the claimants of an earlier leader. Any pod that is terminating may be one of their victims.
+    pub(super) fn adopt(&mut self, pods: &[Pods]) {
+        let all = || pods.iter().flatten();
+        for pod in all().filter(|pod| pod.reclaims > 0) {
+            self.0.entry(pod.uid.clone()).or_insert_with(|| Claimant {
+                reclaims: pod.reclaims,
+                leaving: all().filter(|other| other.deleting).map(|other| other.uid.clone()).collect(),
+                has_room_since: None,
+            });
+        }
+    }
+
+    /// The condition that the pod lacks for [`Self::adopt`], if any.
+    pub(super) fn missing_condition(&self, pod: &Pod, now: String) -> Option<Value> {
+        let reclaims = self.0.get(&pod.uid).map(|claimant| claimant.reclaims).filter(|own| *own > pod.reclaims)?;
+        let message = format!("{reclaims} of at most {MAX_RECLAIMS} reclaims have been made for this pod");
+
+        Some(condition::new(RECLAIMS, "True", "PodsEvicted", &message, now))
+    }
+
     pub(super) fn may_evict(&self, uid: &str) -> bool {
         self.0.get(uid).is_none_or(|claimant| claimant.reclaims < MAX_RECLAIMS)
     }
@@ -57,7 +83,8 @@ impl Foreign {
     /// A reclaim counts once it `is_complete`, so that refused evictions do not use up the limit.
     pub(super) fn note_reclaim(&mut self, uid: &str, is_complete: bool, leaving: BTreeSet<String>) {
         let claimant = self.0.entry(uid.to_owned()).or_default();
-        *claimant = Claimant { reclaims: claimant.reclaims + u32::from(is_complete), leaving, has_room_since: None };
+        *claimant =
+            Claimant { reclaims: claimant.reclaims.saturating_add(is_complete.into()), leaving, has_room_since: None };
     }
 
     /// Whether a claimant has now left the capacity of a reclaim unused for too long. Its time then starts anew.
@@ -73,7 +100,10 @@ impl Foreign {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use quorate_env::Clock;
+    use serde_json::json;
 
     use super::*;
 
@@ -95,6 +125,30 @@ mod tests {
         foreign.refresh(&[(&pod, false)].into());
         assert_eq!([at(&mut foreign, false, 2), at(&mut foreign, false, 3)], [false; 2], "the pool is still full");
         assert_eq!([4, 5, 6].map(|limits| at(&mut foreign, true, limits)), [false, true, false]);
+    }
+
+    #[test]
+    fn a_new_leader_goes_on_counting_and_still_abandons_the_pod() {
+        let pod = |conditions: Value| {
+            let metadata = json!({"namespace": "a", "name": "p", "uid": "pod"});
+            let object =
+                json!({"metadata": metadata, "spec": {"containers": []}, "status": {"conditions": conditions}});
+            Arc::new(Pod::from_json(&object).unwrap())
+        };
+        let (mut stored, start) = (pod(json!([])), Clock::real().now());
+
+        for may_evict_again in [true, false] {
+            let mut former = Foreign::default();
+            former.adopt(&[vec![Arc::clone(&stored)]]);
+            former.note_reclaim("pod", true, BTreeSet::new());
+            stored = pod(json!([former.missing_condition(&stored, "2026-01-01T00:00:00Z".to_owned()).unwrap()]));
+
+            let mut next = Foreign::default();
+            next.adopt(&[vec![Arc::clone(&stored)]]);
+            assert_eq!(next.may_evict("pod"), may_evict_again);
+            assert_eq!([start, start + BIND_LIMIT].map(|now| next.is_overdue("pod", true, now)), [false, true]);
+            assert_eq!(next.missing_condition(&stored, String::new()), None);
+        }
     }
 
     #[test]

@@ -40,6 +40,7 @@ pub(super) struct Memory {
 impl Memory {
     /// Forgets what the watch has overtaken, or what has expired.
     pub(super) fn refresh(&mut self, pods: &[Pods], now: Instant) {
+        self.foreign.adopt(pods);
         if !self.evicted.is_empty() || !self.outlooks.is_empty() || !self.foreign.is_empty() {
             let is_bound: BTreeMap<&String, bool> = pods.iter().flatten().map(|pod| (&pod.uid, pod.bound)).collect();
             self.evicted.retain(|uid| is_bound.contains_key(uid));

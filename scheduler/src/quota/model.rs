@@ -19,6 +19,9 @@ pub(super) const DOOMED: &str = "scheduling.quorate.io/GangReclaimed";
 /// So long is the rest of such a gang pursued, in seconds. By then it may have been restarted.
 const DOOMED_FOR: i64 = 300;
 
+/// The type of a condition on a pending pod of another scheduler. Its message begins with the number of reclaims for it.
+pub(super) const RECLAIMS: &str = "scheduling.quorate.io/Reclaimed";
+
 /// One amount for each resource of a pool, in the order of [`Spec::resources`].
 pub(super) type Amounts = Vec<i64>;
 
@@ -176,6 +179,8 @@ pub(super) struct Pod {
     pub(super) placement: Option<Box<PodInfo>>,
     pub(super) nominated: bool,
     pub(super) unschedulable: bool,
+    /// Of a pending pod: the number in its condition [`RECLAIMS`].
+    pub(super) reclaims: u32,
     /// Of a pending pod: its resourceVersion, and the message of its condition if that says that it waits for quota.
     pub(super) version: String,
     pub(super) reported: String,
@@ -203,6 +208,7 @@ impl Pod {
         let (scheduled, lifetime) = (condition(pod, "PodScheduled"), Lifetime::from_json(pod));
         let second = |of: &Value, at: &str| text(of, at).parse().ok().map(Timestamp::as_second);
         let grace = pod["metadata"]["deletionGracePeriodSeconds"].as_i64();
+        let reclaims = text(condition(pod, RECLAIMS), "/message").split(' ').next();
         Some(Self {
             key: key(pod),
             uid: text(pod, "/metadata/uid").to_owned(),
@@ -227,6 +233,7 @@ impl Pod {
             placement,
             nominated: !bound && !text(pod, "/status/nominatedNodeName").is_empty(),
             unschedulable: !bound && scheduled["reason"] == "Unschedulable",
+            reclaims: reclaims.and_then(|count| count.parse().ok()).filter(|_| !bound).unwrap_or(0),
             version: if bound { "" } else { text(pod, "/metadata/resourceVersion") }.to_owned(),
             reported: if scheduled["reason"] == WAITING { text(scheduled, "/message") } else { "" }.to_owned(),
         })

@@ -48,6 +48,11 @@ impl Round<'_> {
     /// The plan after the reclaims, and whether more are due at once.
     pub(super) async fn run(mut self) -> (Plan, bool) {
         self.memory.refresh(self.pods, self.now);
+        if !self.memory.foreign.is_empty() {
+            for pod in self.pods.iter().flatten().filter(|pod| !pod.bound) {
+                self.record_reclaims(pod).await;
+            }
+        }
         for _ in 0..CLAIMS_PER_ROUND {
             let plan = self.plan();
             if !plan.doomed.is_empty() {
@@ -140,8 +145,17 @@ impl Round<'_> {
                 self.pods.iter().flatten().filter(|pod| pod.deleting || self.memory.evicted.contains(&pod.uid));
             let leaving = leaving.map(|pod| pod.uid.clone()).collect();
             self.memory.foreign.note_reclaim(uid, is_complete, leaving);
+            self.record_reclaims(&claimant.pods[0]).await;
         }
         Some(Outlook::Promised)
+    }
+
+    /// For the next leader. A write that fails is repeated in the next round.
+    async fn record_reclaims(&self, pod: &Pod) {
+        let Some(condition) = self.memory.foreign.missing_condition(pod, self.client.now()) else { return };
+        if let Err(error) = self.patch(pod, json!({"conditions": [condition]})).await {
+            tracing::debug!(%error, namespace = pod.key.0, pod = pod.key.1, "cannot record the reclaims for a pod");
+        }
     }
 
     /// Whether every eviction would be allowed, so that no pod is evicted for room that cannot be completed.
