@@ -40,6 +40,7 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 const SERVICES: &str = "/api/v1/services";
 /// How long a new pod waits for the API server to say which policies exist, before the watched ones have to do.
 const READ_DEADLINE: Duration = Duration::from_secs(5);
+const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
 /// How long a changed policy waits for the pods that it selects, which come by another stream.
 const PEERS_DEADLINE: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
@@ -181,13 +182,23 @@ impl Enforcer {
         };
         let request = kube::core::Request::new(format!("{group}/namespaces/{namespace}/{plural}"));
         let Ok(request) = request.list_metadata(&params) else { return Value::Null };
-        let error = match self.clock.timeout(READ_DEADLINE, self.client.request::<Value>(request)).await {
+        let error = match self.clock.timeout(READ_DEADLINE, self.read(request)).await {
             Ok(Ok(mut list)) => return list.get_mut("items").map(Value::take).unwrap_or_default(),
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
         };
         tracing::warn!(error, namespace, "cannot list {plural}; the pod starts with the last known network policies");
         Value::Null
+    }
+
+    /// Repeats a request that an overloaded member has refused: that is when the watch of policies lags.
+    async fn read(&self, request: http::Request<Vec<u8>>) -> kube::Result<Value> {
+        loop {
+            match self.client.request(request.clone()).await {
+                Err(kube::Error::Api(status)) if status.code == 429 => self.clock.sleep(THROTTLED_PAUSE).await,
+                answer => return answer,
+            }
+        }
     }
 }
 
@@ -525,5 +536,39 @@ impl Task {
                 self.events.record(about, Level::Warning, "TooManyRules", message);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use kube::client::Body;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_throttled_read_does_not_start_a_pod_without_its_policies() {
+        let is_throttled = AtomicBool::new(true);
+        let service = tower::service_fn(move |_: http::Request<Body>| {
+            let (code, body) = if is_throttled.swap(false, Ordering::Relaxed) {
+                (429, json!({"status": "Failure", "code": 429}))
+            } else {
+                (200, json!({"items": [{"metadata": {"resourceVersion": "7"}}]}))
+            };
+            let response = http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes()));
+            std::future::ready(Ok::<_, Infallible>(response.unwrap()))
+        });
+        let enforcer = Enforcer {
+            namespaces: PolicyNamespaces::default(),
+            node: "n1".to_owned(),
+            commands: mpsc::channel(1).0,
+            client: Client::new(service, "default"),
+            clock: Clock::real(),
+        };
+
+        assert_eq!(enforcer.revisions(&("a".to_owned(), "web".to_owned())).await.policies, 7);
     }
 }
