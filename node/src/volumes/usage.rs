@@ -1,46 +1,131 @@
 //! What a directory takes of its disk.
+//!
+//! A pod chooses the depth of its tree, so the walk uses no whole paths and no recursion, and has one directory open.
 
 use std::collections::BTreeSet;
+use std::ffi::CString;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Files and directories that are looked at in one go. What is beyond is not counted: a tree that is larger says so by its
-/// size before.
-const ENTRIES_MAX: usize = 200_000;
+use nix::dir::Dir;
+use nix::fcntl::{AtFlags, OFlag, open, openat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+
+/// Where the walk of [`disk_usage`] ends, since an eviction or a client waits for it.
+const INODES_MAX: u64 = 200_000;
 /// The unit in which the kernel counts blocks.
 const BLOCK_BYTES: u64 = 512;
+const DIRECTORY: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 /// Bytes of the blocks that are in use below `path`, each file once, other file systems left out. What vanishes on the way
 /// counts as gone.
 pub(crate) fn disk_bytes(path: &Path) -> u64 {
-    disk_usage(path).0
+    measure(path, u64::MAX).0
 }
 
-/// [`disk_bytes`], and the number of inodes.
+/// The bytes and the number of the first [`INODES_MAX`] inodes.
 pub(crate) fn disk_usage(path: &Path) -> (u64, u64) {
-    let Ok(top) = std::fs::symlink_metadata(path) else { return (0, 0) };
-    let (mut sum, mut inodes, mut looked) = (top.blocks() * BLOCK_BYTES, 1, 0);
-    let mut linked = BTreeSet::new();
-    let mut open = vec![path.to_owned()];
-    while let Some(directory) = open.pop() {
-        let Ok(entries) = std::fs::read_dir(&directory) else { continue };
-        for entry in entries.flatten() {
-            looked += 1;
-            if looked > ENTRIES_MAX {
-                return (sum, inodes);
-            }
-            let Ok(found) = entry.metadata() else { continue };
-            if found.dev() != top.dev() || (found.nlink() > 1 && !found.is_dir() && !linked.insert(found.ino())) {
+    measure(path, INODES_MAX)
+}
+
+/// A directory on the way from the top to the one that is open.
+struct Level {
+    name: CString,
+    inode: u64,
+    unvisited: Vec<CString>,
+}
+
+struct Tally {
+    device: u64,
+    bytes: u64,
+    inodes: u64,
+    inodes_max: u64,
+    /// The files with several names that have been counted.
+    linked: BTreeSet<u64>,
+}
+
+fn measure(path: &Path, inodes_max: u64) -> (u64, u64) {
+    let Ok(found) = std::fs::symlink_metadata(path) else { return (0, 0) };
+    let bytes = found.blocks() * BLOCK_BYTES;
+    let mut tally = Tally { device: found.dev(), bytes, inodes: 1, inodes_max, linked: BTreeSet::new() };
+    let Ok(top) = open(path, DIRECTORY, Mode::empty()) else { return (bytes, 1) };
+
+    let mut levels = vec![Level { name: c".".into(), inode: found.ino(), unvisited: tally.count(&top) }];
+    let mut current = reopen(&top, &mut levels);
+    while let Some((directory, level)) = current.as_ref().zip(levels.last_mut()) {
+        let Some(name) = level.unvisited.pop().filter(|_| tally.inodes < inodes_max) else {
+            levels.pop();
+            current = parent(directory, levels.last(), tally.device).or_else(|| reopen(&top, &mut levels));
+            continue;
+        };
+
+        let Ok(child) = openat(directory, name.as_c_str(), DIRECTORY, Mode::empty()) else { continue };
+        let Some(inode) = inode_on(tally.device, &child) else { continue };
+        levels.push(Level { name, inode, unvisited: tally.count(&child) });
+        current = Some(child);
+    }
+
+    (tally.bytes, tally.inodes)
+}
+
+impl Tally {
+    /// Adds the entries of one directory, and returns its subdirectories.
+    fn count(&mut self, directory: &OwnedFd) -> Vec<CString> {
+        let mut subdirectories = Vec::new();
+        let Ok(entries) = Dir::openat(directory, ".", DIRECTORY, Mode::empty()) else { return subdirectories };
+
+        for entry in entries.into_iter().map_while(Result::ok) {
+            let name = entry.file_name();
+            if self.inodes >= self.inodes_max {
+                break;
+            } else if name == c"." || name == c".." {
                 continue;
             }
-            sum += found.blocks() * BLOCK_BYTES;
-            inodes += 1;
-            if found.is_dir() {
-                open.push(entry.path());
+
+            let Ok(found) = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW) else { continue };
+            let is_counted = found.st_nlink > 1 && !is_directory(&found) && !self.linked.insert(found.st_ino);
+            if found.st_dev != self.device || is_counted {
+                continue;
+            }
+
+            self.bytes = self.bytes.saturating_add(found.st_blocks.unsigned_abs().saturating_mul(BLOCK_BYTES));
+            self.inodes += 1;
+            if is_directory(&found) {
+                subdirectories.push(name.to_owned());
             }
         }
+        subdirectories
     }
-    (sum, inodes)
+}
+
+fn is_directory(found: &FileStat) -> bool {
+    found.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFDIR.bits()
+}
+
+fn inode_on(device: u64, directory: &OwnedFd) -> Option<u64> {
+    fstat(directory).ok().filter(|found| found.st_dev == device).map(|found| found.st_ino)
+}
+
+/// `None` if the directory has been moved out of the `expected` one.
+fn parent(directory: &OwnedFd, expected: Option<&Level>, device: u64) -> Option<OwnedFd> {
+    let expected = expected?.inode;
+    openat(directory, "..", DIRECTORY, Mode::empty()).ok().filter(|parent| inode_on(device, parent) == Some(expected))
+}
+
+/// Opens the deepest level that can still be reached by its names, and drops those below it.
+fn reopen(top: &OwnedFd, levels: &mut Vec<Level>) -> Option<OwnedFd> {
+    let (mut current, mut depth) = (None, 0);
+    for level in &*levels {
+        let Ok(next) = openat(current.as_ref().unwrap_or(top), level.name.as_c_str(), DIRECTORY, Mode::empty()) else {
+            break;
+        };
+        current = Some(next);
+        depth += 1;
+    }
+
+    levels.truncate(depth);
+    current
 }
 
 #[cfg(test)]
@@ -60,5 +145,26 @@ mod tests {
         std::os::unix::fs::symlink("/usr", root.path().join("elsewhere")).unwrap();
         assert!(disk_bytes(root.path()) < one + (16 << 10));
         assert_eq!(disk_bytes(&root.path().join("nothing")), 0);
+    }
+
+    #[test]
+    fn a_file_counts_at_any_depth_and_so_do_those_beside_its_path() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path().join("volume");
+        std::fs::create_dir(&root).unwrap();
+        let (name, mut at) = ("d".repeat(200), open(&root, DIRECTORY, Mode::empty()).unwrap());
+        for _level in 0..100 {
+            for own in ["before", name.as_str(), "later"] {
+                nix::sys::stat::mkdirat(&at, own, Mode::S_IRWXU).unwrap();
+            }
+            at = openat(&at, name.as_str(), DIRECTORY, Mode::empty()).unwrap();
+        }
+        let empty = disk_bytes(&root);
+
+        let file = openat(&at, "file", OFlag::O_CREAT | OFlag::O_WRONLY, Mode::S_IRWXU).unwrap();
+        std::io::Write::write_all(&mut std::fs::File::from(file), &vec![1; 100 << 10]).unwrap();
+
+        assert!(disk_bytes(&root) >= empty + (100 << 10));
+        assert_eq!([disk_usage(&root).1, measure(&root, 10).1], [302, 10]);
     }
 }
