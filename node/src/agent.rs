@@ -69,6 +69,11 @@ pub enum AgentError {
          one of the two a network namespace of its own"
     )]
     NetworkInUse,
+    #[error(
+        "a real agent runs as node {name:?}, so no node was simulated; use a test cluster's --kubeconfig, or other names \
+         (--name, --simulated-nodes-from)"
+    )]
+    RealNode { name: String },
     #[error("the machine's network cannot be kept from other nodes")]
     NetworkLock(#[source] std::io::Error),
     #[error(transparent)]

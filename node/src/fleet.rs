@@ -7,6 +7,7 @@
 
 mod access;
 mod likeness;
+mod real_nodes;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Env, Scope};
 use quorate_node_network::events::{Level, Recorder, node_reference};
+use quorate_reflector::client::Client;
 use quorate_reflector::client::typed::keeping_retry_after;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tower::BoxError;
@@ -74,6 +76,9 @@ pub fn run_agents(
     Box::pin(async move {
         let (parts, client) = (Scope::root("nodes"), keeping_retry_after(client));
         let life = async {
+            let names = configs.iter().map(|config| config.name.as_str()).collect();
+            Box::pin(real_nodes::refuse(&Client::new(client.clone(), env.clone()), &names)).await?;
+
             let is_connected = matches!(access, Access::Connected { .. });
             let (mut publishers, mut nodes) = (BTreeMap::new(), BTreeMap::new());
             for config in configs.iter().filter(|_| !is_connected) {

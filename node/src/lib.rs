@@ -23,8 +23,8 @@
 //! # Module order
 //! A module imports only from the lines above its own.
 //! 1. `instruments`, `proto`, `pod_spec`
-//! 2. `connection`, `objects`, `runtime`
-//! 3. `host`
+//! 2. `connection`, `runtime`
+//! 3. `host`, `objects`
 //! 4. `containers`, `plugins`
 //! 5. `config`
 //! 6. `containerd`, `fencing`, `footprint`

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
-use quorate_env::{Env, Scope};
+use quorate_env::{Clock, Env, Scope};
 use quorate_node_network::outage;
 use quorate_node_network::plain_service::PlainService;
 use quorate_reflector::{Cache, Watch};
@@ -16,9 +17,13 @@ use tokio::sync::Notify;
 
 use self::copies::Copies;
 use self::followed::{Followed, Interest, Kind, Reference};
+use crate::connection::seats;
 
 pub(crate) mod copies;
 pub mod followed;
+
+/// A read that gets no answer would keep its pod from starting, and a simulated node's seat from all others.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectError {
@@ -52,6 +57,7 @@ fn may_exist(kind: &'static str, name: &str) -> Result<(), ObjectError> {
 #[derive(Clone)]
 pub struct Objects {
     client: kube::Client,
+    clock: Clock,
     services: Cache<PlainService>,
     /// Of the watch of Services.
     scope: Scope,
@@ -79,6 +85,7 @@ impl Objects {
         let followed = Followed::new(client.clone(), env.clone(), scope.child("followed"));
         Self {
             client,
+            clock: env.clock.clone(),
             services,
             scope: scope.clone(),
             followed,
@@ -127,7 +134,11 @@ impl Objects {
     {
         may_exist(noun, name)?;
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
-        let request = async { api.get_opt(name).await.map_err(|source| object_error(noun, name, source)) };
+        let request = async {
+            let answer = seats::timeout(&self.clock, READ_TIMEOUT, Box::pin(api.get_opt(name))).await;
+            let answer = answer.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())));
+            answer.map_err(|source| object_error(noun, name, source))
+        };
 
         let found = match &self.copies {
             Some(copies) => {

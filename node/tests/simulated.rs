@@ -13,6 +13,8 @@ mod clocks;
 mod contract;
 #[path = "simulated/deleted.rs"]
 mod deleted;
+#[path = "simulated/fleet.rs"]
+mod fleet;
 #[path = "simulated/heartbeats.rs"]
 mod heartbeats;
 #[path = "support/https.rs"]

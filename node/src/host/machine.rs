@@ -245,12 +245,14 @@ pub fn architecture() -> &'static str {
     }
 }
 
+pub(crate) const SIMULATED_OS_IMAGE: &str = "Simulated";
+
 /// A simulated node has no machine: it shows neither the identity nor the software of the one it runs on.
 pub(crate) fn simulated_system_info(runtime: &crate::runtime::RuntimeVersion) -> NodeSystemInfo {
     NodeSystemInfo {
         architecture: architecture().to_owned(),
         operating_system: "linux".to_owned(),
-        os_image: "Simulated".to_owned(),
+        os_image: SIMULATED_OS_IMAGE.to_owned(),
         container_runtime_version: format!("{}://{}", runtime.name, runtime.version),
         kubelet_version: quorate_api::level::build(env!("CARGO_PKG_VERSION")),
         ..Default::default()
