@@ -12,6 +12,7 @@ use quorate_env::{Env, Scope};
 use quorate_node::connection::join::{self, JoinError, Joining};
 use quorate_operations::kubeconfig;
 use quorate_operations::upgrade::{self, OwnNode, Role, trial};
+use quorate_reflector::client::Client;
 
 use crate::command;
 use crate::flags::commands::{Part, RuntimeKind, Up, is_without};
@@ -19,8 +20,8 @@ use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, replace, shutdown};
 use crate::run::control_plane::{ControlPlane, Membership, Upgrades, report_unfinished};
-use crate::run::manifests;
 use crate::run::node_agent::{self, Place};
+use crate::run::{former_node, manifests};
 
 /// The node's first certificates are asked for at once.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
@@ -192,6 +193,10 @@ async fn live(
             // The member has found its authorities to be the cluster's, so the node has missed a step of their rotation.
             if matches!(why, JoinError::OtherCluster { .. }) {
                 join::forget(&joining)?;
+            }
+            let api = Client::new(client.clone(), env.clone());
+            if let Err(error) = former_node::mark_not_ready(&api, &place.name, node_agent::address(&flags.node)).await {
+                tracing::warn!(%error, "cannot mark the former Node as not ready; the node may have to wait for its name");
             }
             let token = command::token::create(&client, &Token::generate(env), env, TOKEN_LIFETIME).await?;
             joining.token = Some(token.with_ca_hash(&control_plane.pki.ca_hash()));

@@ -1,4 +1,4 @@
-//! A Node that is deleted while its machine is down.
+//! A Node that is deleted while its machine is down, or whose machine is reset.
 
 use serde_json::json;
 
@@ -37,4 +37,36 @@ async fn an_agent_returns_with_the_token_that_it_joined_with_and_exits_without_o
     assert!(refused.ends_with("was deleted after its certificate was issued; join it with a new token"), "{refused}");
     Running::start(node(&token)).says("node agent started");
     Running::start(node("")).says("node agent started");
+}
+
+#[tokio::test]
+async fn after_a_reset_the_node_of_up_does_not_wait_for_its_former_self() {
+    let (home, address) = (tempfile::tempdir().unwrap(), free_address());
+    let up = || {
+        let flags = "--name n1 --data-dir data --runtime simulated --node-address 127.0.0.1 --kubeconfig kc";
+        let mut command = quorate(&format!("up {flags} --listen {address}"));
+        command.current_dir(home.path());
+        Running::start(command)
+    };
+    let first = up();
+    first.says("node agent started");
+
+    let client = api::client(&home.path().join("kc")).await;
+    let ready = json!({"status": {
+        "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}], "conditions": [{"type": "Ready", "status": "True"}],
+    }});
+    let request =
+        http::Request::patch("/api/v1/nodes/n1/status").header("content-type", "application/merge-patch+json");
+    client.request::<serde_json::Value>(request.body(ready.to_string().into_bytes()).unwrap()).await.unwrap();
+    drop(first);
+    std::fs::remove_file(home.path().join("data/node/membership.json")).unwrap();
+
+    let second = up();
+    let waited = loop {
+        let line = second.says("");
+        if line.contains("waits for its name") || line.contains("node agent started") {
+            break line.contains("waits for its name");
+        }
+    };
+    assert!(!waited);
 }
