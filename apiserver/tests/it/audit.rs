@@ -63,6 +63,23 @@ async fn the_log_has_every_stage_and_broken_glass_whatever_the_policy() {
 }
 
 #[tokio::test]
+async fn a_rotated_file_is_compressed_in_the_background() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log { path: dir.path().join("audit.log"), max_bytes: 1, compress: true, ..Log::default() };
+    let world = world(Some((log, BLOCKING)), None).await;
+
+    world.config_map("c", &json!({})).await.expect(201);
+
+    let extensions = || {
+        let paths = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+        let mut found: Vec<_> = paths.map(|path| path.extension().unwrap().to_owned()).collect();
+        found.sort();
+        found
+    };
+    world.await_field("/version", "", |_| extensions() == ["gz", "log"]).await;
+}
+
+#[tokio::test]
 async fn a_batch_is_truncated_and_posted_again_after_a_failure() {
     let (sender, mut posts) = tokio::sync::mpsc::channel::<Value>(8);
     let remote = Remote::start(move |asked: Asked| {

@@ -60,10 +60,10 @@ enum Mode {
 
 /// Both sinks have these flags, each under its own prefix and with its own defaults.
 macro_rules! delivery_flags {
-    ($name:ident, $prefix:literal, buffer $buffer:literal, wait $wait:literal, throttle $throttle:literal) => {
+    ($name:ident, $prefix:literal, mode $mode:literal, buffer $buffer:literal, wait $wait:literal, throttle $throttle:literal) => {
         delivery_flags!($name, $prefix,
             /// Whether requests wait for their events, a second at most; if strict, they fail without the first.
-            mode: Mode, "mode", "MODE", "batch", (value_enum);
+            mode: Mode, "mode", "MODE", $mode, (value_enum);
             /// Events that may wait; further ones are lost.
             buffer: NonZeroUsize, "batch-buffer-size", "N", $buffer, ();
             /// Events that are delivered at once.
@@ -119,8 +119,8 @@ macro_rules! delivery_flags {
     };
 }
 
-delivery_flags!(LogDelivery, "audit-log-", buffer "100000", wait "50ms", throttle "false");
-delivery_flags!(WebhookDelivery, "audit-webhook-", buffer "10000", wait "30s", throttle "true");
+delivery_flags!(LogDelivery, "audit-log-", mode "blocking", buffer "100000", wait "50ms", throttle "false");
+delivery_flags!(WebhookDelivery, "audit-webhook-", mode "batch", buffer "10000", wait "30s", throttle "true");
 
 impl AuditFlags {
     pub(crate) fn config(&self) -> anyhow::Result<Option<audit::Config>> {
@@ -148,5 +148,21 @@ impl AuditFlags {
             log: log.zip(Some(self.log.delivery()?)),
             webhook: webhook.zip(Some(self.webhook.delivery()?)),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    #[test]
+    fn requests_wait_for_the_file_and_not_for_the_webhook() {
+        let matches = AuditFlags::augment_args(clap::Command::new("up")).get_matches_from(["up"]);
+        let flags = AuditFlags::from_arg_matches(&matches).unwrap();
+
+        let modes = [flags.log.delivery(), flags.webhook.delivery()].map(|delivery| delivery.unwrap().mode);
+        assert_eq!(modes, [audit::Mode::Blocking, audit::Mode::Batch]);
     }
 }

@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use flate2::Compression;
@@ -11,6 +12,7 @@ use flate2::write::GzEncoder;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
+use tokio::sync::Notify;
 
 use super::{Log, event};
 
@@ -18,11 +20,13 @@ const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const STANDARD_OUTPUT: &str = "-";
 
 /// The file is opened for each batch, so other programs may move it away at any time.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Rotating {
     log: Log,
     /// Of the last backup; two must never get one name.
     stamp: Timestamp,
+    /// Signals that [`Rotating::tidy`] is due.
+    pub(super) rotated: Arc<Notify>,
 }
 
 fn private(path: &Path) -> io::Result<File> {
@@ -31,7 +35,7 @@ fn private(path: &Path) -> io::Result<File> {
 
 impl Rotating {
     pub(super) fn open(log: Log) -> io::Result<Self> {
-        let file = Self { log, stamp: Timestamp::UNIX_EPOCH };
+        let file = Self { log, stamp: Timestamp::UNIX_EPOCH, rotated: Arc::default() };
         if file.log.path != Path::new(STANDARD_OUTPUT) {
             fs::create_dir_all(file.folder())?;
             private(&file.log.path)?;
@@ -59,14 +63,11 @@ impl Rotating {
             self.stamp = now.max(newest + Duration::from_millis(1));
             let (before, after) = self.around_stamp();
             fs::rename(&self.log.path, self.folder().join(format!("{before}{}{after}", self.stamp.strftime(STAMP))))?;
+            self.rotated.notify_one();
             (file, length) = (private(&self.log.path)?, 0);
         }
         // Half a line on a full disk would spoil the next one too.
-        let written = file.write_all(lines).or_else(|error| file.set_len(length).and(Err(error)));
-        if is_full && let Err(error) = self.tidy(now) {
-            tracing::warn!(%error, "compressing and removing old audit logs");
-        }
-        written
+        file.write_all(lines).or_else(|error| file.set_len(length).and(Err(error)))
     }
 
     fn around_stamp(&self) -> (String, String) {
@@ -90,7 +91,8 @@ impl Rotating {
         Ok(backups)
     }
 
-    fn tidy(&self, now: Timestamp) -> io::Result<()> {
+    /// Compresses and removes backups. It can take seconds, so it runs beside the writes that requests wait for.
+    pub(super) fn tidy(&self, now: Timestamp) -> io::Result<()> {
         let backups = self.backups()?;
         let Log { max_backups, max_age, .. } = self.log;
         for (newer, (time, is_compressed, path)) in backups.into_iter().rev().enumerate() {
@@ -126,7 +128,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut file = Rotating::open(Log { path: dir.path().join("a.log"), max_bytes: 4, ..log }).unwrap();
         for (number, second) in seconds.iter().enumerate() {
-            file.append(format!("{number}\n").as_bytes(), Timestamp::from_second(*second).unwrap()).unwrap();
+            let now = Timestamp::from_second(*second).unwrap();
+            file.append(format!("{number}\n").as_bytes(), now).unwrap();
+            file.tidy(now).unwrap();
         }
         let show = |path: PathBuf| {
             let unpacked = io::read_to_string(flate2::read::GzDecoder::new(File::open(&path).unwrap()));
@@ -155,7 +159,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = || Log { path: dir.path().join("a.log"), max_bytes: 2, max_backups: 1, ..Log::default() };
         for (line, second) in [("0\n", 9), ("1\n", 9), ("2\n", 1)] {
-            Rotating::open(log()).unwrap().append(line.as_bytes(), Timestamp::from_second(second).unwrap()).unwrap();
+            let mut file = Rotating::open(log()).unwrap();
+            let now = Timestamp::from_second(second).unwrap();
+            file.append(line.as_bytes(), now).unwrap();
+            file.tidy(now).unwrap();
         }
         assert_eq!(fs::read_to_string(dir.path().join("a-1970-01-01T00-00-09.001.log")).unwrap(), "1\n");
     }

@@ -43,8 +43,25 @@ impl Sink {
         };
         tokio::select! {
             biased;
+            () = self.tidy_backups() => {}
             () = self.serve() => {}
             () = too_late => tracing::error!("the last audit events could not be delivered before shutdown"),
+        }
+    }
+
+    /// Never returns.
+    async fn tidy_backups(&self) {
+        let Destination::File(file) = &self.destination else { return std::future::pending().await };
+        // A copy, so that no write waits for the lock.
+        let file = Arc::new(file.lock().clone());
+
+        loop {
+            file.rotated.notified().await;
+
+            let (file, now) = (Arc::clone(&file), self.env.clock.wall());
+            if let Err(error) = quorate_env::blocking(move || file.tidy(now)).await {
+                tracing::warn!(%error, "compressing and removing old audit logs");
+            }
         }
     }
 
