@@ -22,9 +22,10 @@ use crate::versioned_attributes::Shown;
 pub use circuit_breaker::DEFAULT_BUDGET;
 use hook::{Hook, Phase};
 use metrics::Metrics;
-use review::Verdict;
+use review::{Failure, Verdict};
 
 const ANNOTATED: &str = "webhook.admission.k8s.io";
+const RETRY_AFTER_SECONDS: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Webhooks {
@@ -172,6 +173,10 @@ impl Webhooks {
         match outcome {
             Ok(Verdict::Allowed { patch }) => Ok(patch),
             Ok(Verdict::Denied(status)) => Err(status),
+            Err(failure @ Failure::BudgetSpent) => {
+                let message = format!("failed calling webhook {:?}: {failure}", hook.name);
+                Err(Status::too_many_requests(message, RETRY_AFTER_SECONDS))
+            }
             Err(_logged) if hook.fails_open => {
                 let topic =
                     if hook.phase == Phase::Mutating { "failed-open.mutation" } else { "failed-open.validating" };

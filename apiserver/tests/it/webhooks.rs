@@ -206,13 +206,47 @@ async fn the_heartbeat_breaker_opens_for_a_webhook_that_follows_another() {
 }
 
 #[tokio::test]
-async fn dead_webhooks_share_one_budget() {
-    let world = World::with(configured(|config| config.webhook_budget = Duration::from_millis(1100))).await;
+async fn a_spent_budget_refuses_the_write_and_bypasses_no_optional_webhook() {
+    let world = World::with(configured(|config| config.webhook_budget = Duration::from_millis(100))).await;
     let (remote, _) = late().await;
-    register(&world, &remote, "mutating", "a", json!({"failurePolicy": "Ignore"})).await;
+    register(&world, &remote, "mutating", "a", json!({"failurePolicy": "Ignore", "timeoutSeconds": 1})).await;
     register(&world, &remote, "validating", "b", json!({"failurePolicy": "Ignore"})).await;
-    world.config_map("c", &json!({})).await.expect(201);
-    assert_eq!(uris(&remote), ["/a?timeout=2s", "/b?timeout=1s"]);
+
+    let refused = world.config_map("c", &json!({})).await.expect(429);
+
+    assert_eq!(
+        refused.message(),
+        "failed calling webhook \"b.example.com\": earlier webhooks have used up the request's time \
+         (--admission-webhook-budget); fix or remove those that hang"
+    );
+    assert_eq!(uris(&remote), ["/a?timeout=1s", "/b?timeout=1s"]);
+}
+
+#[tokio::test]
+async fn an_open_breaker_bypasses_no_optional_webhook() {
+    let world = World::new().await;
+    let clock = world.server.env().clock.clone();
+    let remote = Remote::start(move |asked: Asked| {
+        let clock = clock.clone();
+        async move {
+            if asked.json()["request"]["name"] != "after" {
+                std::future::pending::<()>().await;
+            }
+            // Slower than the shortened timeout.
+            clock.sleep(Duration::from_millis(600)).await;
+            json_response(&answer(&asked, json!({"allowed": false})))
+        }
+    });
+    let remote = remote.await;
+    register(&world, &remote, "validating", "slow", json!({"failurePolicy": "Ignore", "timeoutSeconds": 2})).await;
+
+    let object = json!({"metadata": {"generateName": "during"}});
+    for admitted in join_all((0..5).map(|_| world.post(CONFIG_MAPS, &object))).await {
+        admitted.expect(201);
+    }
+
+    world.config_map("after", &json!({})).await.expect(400);
+    assert_eq!(uris(&remote), ["/slow?timeout=2s"; 6]);
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! How long a webhook is waited for. Breaker and budget only ever shorten the wait, and never to nothing: a webhook that
-//! works is not passed over, whatever other requests or other webhooks have done before.
+//! How long a webhook is waited for. Breaker and budget shorten the wait only to refuse a request sooner: a webhook is
+//! always called, and a shortened call that times out admits nothing but a node's heartbeat.
 
 use std::time::Duration;
 

@@ -118,11 +118,18 @@ impl Hook {
     fn limits(&self, request: &AdmissionRequest<'_>, waited: Duration) -> (&Mutex<Breaker>, Duration, Duration) {
         if self.is_optional_for_heartbeat(request) {
             let left = HEARTBEAT_TIMEOUT.saturating_sub(waited).max(HEARTBEAT_LEAST);
-            (&self.heartbeat_breaker, self.timeout.min(HEARTBEAT_TIMEOUT), left)
-        } else {
-            let left = request.admission().settings.webhook_budget.saturating_sub(waited);
-            (&self.breaker, self.timeout, left.max(self.breaker.lock().least()))
+            return (&self.heartbeat_breaker, self.timeout.min(HEARTBEAT_TIMEOUT), left);
         }
+
+        let left = request.admission().settings.webhook_budget.saturating_sub(waited);
+        // Only its full timeout lets the request pass an optional webhook, so a call that begins in time gets all of it.
+        let left = if self.fails_open && !left.is_zero() { self.timeout } else { left };
+        (&self.breaker, self.timeout, left.max(self.breaker.lock().least()))
+    }
+
+    /// Whether a timeout admits the write, so that a shortened one would bypass the webhook.
+    fn needs_full_timeout(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.fails_open && !self.is_optional_for_heartbeat(request)
     }
 
     pub(super) async fn call(&self, shown: &Shown<'_>) -> Result<Verdict, Failure> {
@@ -166,7 +173,7 @@ impl Hook {
         let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
         let (begun, before) = (clock.now(), request.context.progress.waited.lock().unwrap_or_default());
         let (breaker, timeout, left) = self.limits(request, before);
-        let granted = breaker.lock().grant(timeout, begun);
+        let granted = if self.needs_full_timeout(request) { timeout } else { breaker.lock().grant(timeout, begun) };
         let limit = granted.min(left);
         let query = format!("timeout={}s", limit.as_millis().div_ceil(1000));
         let reply = client.post(&query, question, limit).await;
@@ -183,6 +190,9 @@ impl Hook {
             Err(_) => {
                 let by = if limit == granted { "breaker" } else { "budget" };
                 request.context.annotate(&format!("{}/cut-short-by", self.name), by);
+                if self.needs_full_timeout(request) {
+                    return Err(Failure::BudgetSpent);
+                }
             }
         }
         reply?.success().map_err(Failure::Refused)

@@ -60,13 +60,16 @@ impl Metrics {
         let code = match outcome {
             Ok(Verdict::Allowed { .. }) => 200,
             Ok(Verdict::Denied(status)) | Err(Failure::Refused(status)) => status.code.min(MAX_CODE),
+            Err(Failure::BudgetSpent) => 429,
             Err(_) => 503,
         };
         let code = code.to_string();
         let rejection = match outcome {
             Ok(Verdict::Allowed { .. }) => None,
             Ok(Verdict::Denied(_)) => Some("no_error"),
-            Err(_) => (!hook.fails_open).then_some("calling_webhook_error"),
+            Err(failure) => {
+                (!hook.fails_open || matches!(failure, Failure::BudgetSpent)).then_some("calling_webhook_error")
+            }
         };
         let rejected = if rejection.is_some() { "true" } else { "false" };
         self.calls.with_label_values(&[name, phase, operation, &code, rejected]).inc();
