@@ -37,6 +37,7 @@ use crate::mirror::Mirror;
 use limits::Budget;
 use memory::Memory;
 pub(crate) use model::is_resource_name;
+pub use model::validate_pool;
 use model::{Pod, Pool, Spec};
 use plan::Plan;
 use reclaim::Round;
@@ -109,13 +110,7 @@ impl Controller {
         self.memory.retain(|uid, _| pools.iter().any(|pool| pool.uid == *uid));
         let (mut admission, mut plans, mut is_settled) = (Admission::default(), Vec::new(), true);
         for (pool, spec) in model::in_force(&pools) {
-            let spec = match spec {
-                Ok(spec) => spec,
-                Err(invalid) => {
-                    is_settled &= self.publish(pool, status::invalid(pool, &invalid, &self.client.now())).await;
-                    continue;
-                }
-            };
+            let spec = spec.as_ref();
             admission
                 .namespaces
                 .extend(spec.tenants.iter().map(|tenant| (tenant.namespace.clone(), pool.key.1.clone())));
@@ -126,7 +121,7 @@ impl Controller {
             };
             let refusal = memory.protected.values().next().map(|(_, why)| why.as_str());
             is_settled &=
-                self.publish(pool, status::valid(pool, spec, &plan, refusal, &self.client.now())).await && !is_waiting;
+                self.publish(pool, status::of(pool, spec, &plan, refusal, &self.client.now())).await && !is_waiting;
             admission.pods.extend(plan.admitted.iter().map(|pod| pod.uid.clone()));
             for unit in &plan.units {
                 let uids = || unit.pods.iter().map(|pod| pod.uid.clone());

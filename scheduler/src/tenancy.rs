@@ -21,6 +21,7 @@ pub use crate::link::Link;
 use crate::link::{Admission, Reservations};
 use crate::metrics::Metrics;
 use crate::mirror::Mirror;
+pub use crate::quota::validate_pool;
 use crate::reschedule::{Schedulers, policy};
 use crate::run::Settings;
 

@@ -5,8 +5,8 @@
 //! has to retry. A pod created with its node already set is recorded without bound, as upstream leaves the judgement
 //! to the node. The leader's `ledger_check` compares the ledgers with the pods.
 //!
-//! A [`reservation`] counts in the ledger like a pod, and a binding also debits its namespace's [`share`] of a QuotaPool.
-//! Claims have a guard of their own, for their [`devices`].
+//! A [`reservation`] counts in the ledger like a pod. A binding, a pod created with its node and a resize also debit the
+//! namespace's [`share`] of a QuotaPool. Claims have a guard of their own, for their [`devices`].
 
 pub mod devices;
 mod follower;
@@ -42,7 +42,7 @@ const WHOLE_PORT: i64 = 1 << 20;
 /// What a pod takes: CPU in thousandths, everything else in whole units.
 pub type Amounts = BTreeMap<String, i64>;
 
-/// What bindings read beside the pod and its node. Nothing is loaded before the first binding.
+/// What bindings read beside the pod and its node. Nothing is loaded before the first pod gets a node.
 #[derive(Debug)]
 struct Caches {
     reservations: ByNamespace,
@@ -98,6 +98,12 @@ async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
         |pod: Option<&Object>| pod.map_or(Ok(None), |pod| charge(pod).map_err(|error| uncounted(pod, &error)));
     let (before, after) = (charged(request.old)?, charged(request.new.as_deref())?);
     let mut guards = Guards { on_violation: Some(overcommitted), ..Guards::default() };
+    if let (Some((_, charged)), Some(_)) = (&before, &after)
+        && let Some(growth) = resize_growth(&request, charged)?
+    {
+        debit_unscheduled(&request, &growth, &mut guards).await?;
+    }
+
     match (before, after) {
         (before, after) if before == after => {}
         (Some((old_node, old)), Some((node, new))) if old_node == node => {
@@ -119,12 +125,48 @@ async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
                         .await?;
                     let binding = reservation::Binding { pod, node: &node, amounts: &amounts, bounds: &bounds };
                     reservation::claim(&caches.reservations, &request, binding, &mut guards).await?;
+                } else if request.old.is_none() {
+                    debit_unscheduled(&request, &amounts, &mut guards).await?;
                 }
                 push(&mut guards, &node, amounts, &bounds);
             }
         }
     }
     Ok(guards)
+}
+
+/// What a resize asks for beyond what the pod is `charged`. None for any other update, such as a node's report.
+fn resize_growth(request: &GuardRequest<'_>, charged: &Amounts) -> Result<Option<Amounts>, Status> {
+    let Some((old, new)) = request.old.zip(request.new.as_deref()) else { return Ok(None) };
+    if old.generation() == new.generation() || old.get("/spec") == new.get("/spec") {
+        return Ok(None);
+    }
+
+    // Without the status: while that calls an earlier resize infeasible, the spec is not charged.
+    let asked = |pod: &Object| {
+        let spec = pod.get("/spec").map(|spec| ("spec".to_owned(), spec.clone())).into_iter().collect();
+        pod_requests(&spec).map_err(|error| uncounted(pod, &error))
+    };
+    let (before, after) = (asked(old)?, asked(new)?);
+
+    let changed = after.iter().filter(|(name, amount)| *amount != before.get(name));
+    let growth = changed.map(|(name, amount)| (name, amount.saturating_sub(charged.get(name).copied().unwrap_or(0))));
+    let growth: Amounts = growth.filter(|(_, by)| *by > 0).map(|(name, by)| (name.to_owned(), by)).collect();
+    Ok((!growth.is_empty()).then_some(growth))
+}
+
+/// Debits a QuotaPool with what a pod takes without a scheduler.
+async fn debit_unscheduled(request: &GuardRequest<'_>, amounts: &Amounts, guards: &mut Guards) -> Result<(), Status> {
+    let namespace = request.new.as_deref().and_then(Object::namespace).unwrap_or_default();
+    guards.on_violation = Some(forbidden_by_pool);
+
+    Caches::of(request.storage)?.shares.debit(request, namespace, Demand::Unscheduled(amounts), guards).await
+}
+
+/// 403, as from a ResourceQuota: clients take a 409 to a create or an update for a race, and retry at once.
+fn forbidden_by_pool(outcome: &Outcome) -> Status {
+    let Outcome::BoundViolated { key, name, .. } = outcome else { return overcommitted(outcome) };
+    share::forbidden(key, name).unwrap_or_else(|| overcommitted(outcome))
 }
 
 /// What a pod takes is never guessed: the ledger would drift.

@@ -40,6 +40,7 @@ mod pod_groups;
 mod pod_ranges;
 mod pods;
 mod policies;
+mod quota_pools;
 mod reads;
 mod remote;
 mod requests;

@@ -15,6 +15,7 @@ pub(crate) enum Wait<'a> {
 type Remedies = &'static [(&'static str, &'static str)];
 
 const QUOTA: Remedies = &[
+    ("the pool is invalid", "ask an administrator to correct the pool"),
     ("has in all", "request less, or ask an administrator to raise the pool's capacity"),
     (
         "would exceed its share",

@@ -1,6 +1,7 @@
-//! What planning needs to know of pools and pods, and which pools are in force.
+//! What planning needs to know of pools and pods, and what each pool enforces.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -31,7 +32,7 @@ pub(super) struct Pool {
     pub(super) uid: String,
     /// Its generation, creation time and status.
     pub(super) object: Value,
-    pub(super) spec: Result<Spec, Invalid>,
+    pub(super) spec: Spec,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -39,6 +40,8 @@ pub(super) struct Spec {
     pub(super) resources: Vec<String>,
     pub(super) capacity: Amounts,
     pub(super) tenants: Vec<Tenant>,
+    /// An invalid pool still limits its tenants, but evicts nothing.
+    pub(super) invalid: Option<Invalid>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -48,7 +51,7 @@ pub(super) struct Tenant {
     pub(super) guarantee: Amounts,
 }
 
-/// Why a pool is not in force: the reason and message of its condition.
+/// Why a pool is invalid: the reason and message of its condition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Invalid(pub(super) &'static str, pub(super) String);
 
@@ -58,7 +61,15 @@ impl Pool {
         let object = json!({
             "generation": metadata["generation"], "created": metadata["creationTimestamp"], "status": pool["status"],
         });
-        Self { key: key(pool), uid: text(metadata, "/uid").to_owned(), object, spec: Spec::from_json(&pool["spec"]) }
+        let spec = Spec::from_json(&pool["spec"]).unwrap_or_else(|invalid| Spec::fallback(&pool["spec"], invalid));
+        Self { key: key(pool), uid: text(metadata, "/uid").to_owned(), object, spec }
+    }
+}
+
+impl Tenant {
+    fn new(tenant: &Value, guarantee: Amounts) -> Self {
+        let namespace = text(tenant, "/namespace").to_owned();
+        Self { namespace, weight: tenant["weight"].as_i64().unwrap_or(1).max(1), guarantee }
     }
 }
 
@@ -90,23 +101,16 @@ impl Spec {
     }
 
     pub(super) fn from_json(spec: &Value) -> Result<Self, Invalid> {
-        let read = |map| Resources::from_json(map).map_err(|error| Invalid("InvalidQuantity", error.to_string()));
-        let capacity = read(spec.get("capacity"))?;
-        if let Some((name, _)) = capacity.iter().find(|(name, _)| !is_resource_name(name) && *name != requests::PODS) {
-            let why = format!("no pod can request {name:?} (examples: cpu, memory, pods, example.com/gpu)");
-            return Err(Invalid("UnknownResource", why));
-        }
-        let (resources, capacity): (Vec<String>, Amounts) =
-            capacity.iter().map(|(name, amount)| (name.to_owned(), amount)).unzip();
+        let (resources, capacity) = read_capacity(spec)?;
         let mut tenants = Vec::new();
         for tenant in items(spec, "/tenants") {
-            let (namespace, guarantee) = (text(tenant, "/namespace").to_owned(), read(tenant.get("guarantee"))?);
+            let (namespace, guarantee) = (text(tenant, "/namespace"), read_amounts(tenant.get("guarantee"))?);
             if let Some((name, _)) = guarantee.iter().find(|(name, _)| !resources.iter().any(|own| own == name)) {
                 let why = format!("namespace {namespace} is guaranteed {name}: add that to spec.capacity");
                 return Err(Invalid("GuaranteesExceedCapacity", why));
             }
             let guarantee = resources.iter().map(|name| guarantee.get(name)).collect();
-            tenants.push(Tenant { namespace, weight: tenant["weight"].as_i64().unwrap_or(1).max(1), guarantee });
+            tenants.push(Tenant::new(tenant, guarantee));
         }
         for (at, name) in resources.iter().enumerate() {
             let sum = tenants.iter().map(|tenant: &Tenant| tenant.guarantee[at]).fold(0, i64::saturating_add);
@@ -118,36 +122,84 @@ impl Spec {
                 return Err(Invalid("GuaranteesExceedCapacity", why));
             }
         }
-        Ok(Self { resources, capacity, tenants })
+        Ok(Self { resources, capacity, tenants, invalid: None })
+    }
+
+    /// What is enforced of a stored pool that is invalid: its capacity without guarantees. If the capacity itself is
+    /// invalid, it admits no pod.
+    fn fallback(spec: &Value, invalid: Invalid) -> Self {
+        let nothing = || ([CPU, MEMORY, requests::PODS].map(str::to_owned).to_vec(), vec![0; 3]);
+        let (resources, capacity) = read_capacity(spec).unwrap_or_else(|_reported| nothing());
+        let tenants = items(spec, "/tenants").iter().map(|tenant| Tenant::new(tenant, vec![0; resources.len()]));
+
+        Self { tenants: tenants.collect(), resources, capacity, invalid: Some(invalid) }
     }
 }
 
-/// Each pool with its spec if it is in force. Of two pools that name one namespace, the one that holds it already wins, else the older.
-pub(super) fn in_force(pools: &[Arc<Pool>]) -> Vec<(&Pool, Result<&Spec, Invalid>)> {
+fn read_amounts(map: Option<&Value>) -> Result<Resources, Invalid> {
+    Resources::from_json(map).map_err(|error| Invalid("InvalidQuantity", error.to_string()))
+}
+
+fn read_capacity(spec: &Value) -> Result<(Vec<String>, Amounts), Invalid> {
+    let capacity = read_amounts(spec.get("capacity"))?;
+    if let Some((name, _)) = capacity.iter().find(|(name, _)| !is_resource_name(name) && *name != requests::PODS) {
+        let why = format!("no pod can request {name:?} (examples: cpu, memory, pods, example.com/gpu)");
+        return Err(Invalid("UnknownResource", why));
+    }
+
+    Ok(capacity.iter().map(|(name, amount)| (name.to_owned(), amount)).unzip())
+}
+
+fn in_another_pool(namespace: &str, pool: &str) -> String {
+    format!("namespace {namespace} is in QuotaPool {pool}: remove it from one of the two")
+}
+
+/// Validates a pool's new spec. Only a namespace that it adds to the `old` one can conflict with the `others`, given by
+/// name and spec, so a stored overlap blocks neither pool's edits.
+pub fn validate_pool(spec: &Value, old: Option<&Value>, others: &[(&str, &Value)]) -> Result<(), String> {
+    fn namespaces(spec: &Value) -> impl Iterator<Item = &str> {
+        items(spec, "/tenants").iter().map(|tenant| text(tenant, "/namespace"))
+    }
+
+    Spec::from_json(spec).map_err(|Invalid(_, why)| why)?;
+
+    let kept: BTreeSet<&str> = old.into_iter().flat_map(namespaces).collect();
+    let added: BTreeSet<&str> = namespaces(spec).filter(|namespace| !kept.contains(namespace)).collect();
+    for (pool, other) in others {
+        if let Some(namespace) = namespaces(other).find(|namespace| added.contains(namespace)) {
+            return Err(in_another_pool(namespace, pool));
+        }
+    }
+    Ok(())
+}
+
+/// Each pool with what it enforces. Of two pools that name one namespace, the one that holds it already gets it, else the
+/// older. The other pool is invalid, and keeps its other tenants.
+pub(super) fn in_force(pools: &[Arc<Pool>]) -> Vec<(&Pool, Cow<'_, Spec>)> {
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for pool in pools {
-        let Ok(spec) = &pool.spec else { continue };
         let held = items(&pool.object, "/status/tenants").iter().map(|tenant| text(tenant, "/namespace"));
-        let kept = held.filter(|name| spec.tenants.iter().any(|tenant| tenant.namespace == *name));
+        let kept = held.filter(|name| pool.spec.tenants.iter().any(|tenant| tenant.namespace == *name));
         owners.extend(kept.map(|name| (name, pool.key.1.as_str())));
     }
+
     let mut pools: Vec<&Pool> = pools.iter().map(AsRef::as_ref).collect();
     pools.sort_by_key(|pool| (text(&pool.object, "/created"), &pool.key));
-    let mut judged = Vec::new();
+
+    let mut enforced = Vec::new();
     for pool in pools {
-        let spec = pool.spec.as_ref().map_err(Invalid::clone).and_then(|spec| {
-            for Tenant { namespace, .. } in &spec.tenants {
-                if let Some(other) = owners.get(namespace.as_str()).filter(|other| **other != pool.key.1) {
-                    let why = format!("namespace {namespace} is in QuotaPool {other}: remove it from one of the two");
-                    return Err(Invalid("NamespaceInAnotherPool", why));
-                }
+        let mut spec = Cow::Borrowed(&pool.spec);
+        for Tenant { namespace, .. } in &pool.spec.tenants {
+            let owner = *owners.entry(namespace).or_insert(&pool.key.1);
+            if owner != pool.key.1 {
+                let spec = spec.to_mut();
+                spec.tenants.retain(|tenant| tenant.namespace != *namespace);
+                spec.invalid.get_or_insert_with(|| Invalid("NamespaceInAnotherPool", in_another_pool(namespace, owner)));
             }
-            owners.extend(spec.tenants.iter().map(|tenant| (tenant.namespace.as_str(), pool.key.1.as_str())));
-            Ok(spec)
-        });
-        judged.push((pool, spec));
+        }
+        enforced.push((pool, spec));
     }
-    judged
+    enforced
 }
 
 /// A pod that takes resources, asks to, or has succeeded in a group. Times are Unix seconds.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::model::{Amounts, Pod, Spec, add, lacking};
+use super::model::{Amounts, Invalid, Pod, Spec, add, lacking};
 use super::share::{Claim, divide};
 use super::units::{Cut, Observed, Outlook, Pods, Unit, cut};
 use crate::link::{Loan, Reclaim, Standing};
@@ -41,6 +41,18 @@ pub(super) struct Account {
 }
 
 pub(super) fn plan(pool: &str, spec: &Spec, observed: &Observed<'_>) -> Plan {
+    let Some(Invalid(_, cause)) = &spec.invalid else { return divide_capacity(pool, spec, observed) };
+
+    // An invalid spec cannot say who has the better claim, so every running pod stays.
+    let protected = &observed.pods.iter().flatten().filter(|pod| pod.bound).map(|pod| pod.uid.clone()).collect();
+    let mut plan = divide_capacity(pool, spec, &Observed { protected, ..*observed });
+    for (_, why) in &mut plan.waiting {
+        *why = format!("{why}; the pool is invalid: {cause}");
+    }
+    plan
+}
+
+fn divide_capacity(pool: &str, spec: &Spec, observed: &Observed<'_>) -> Plan {
     let zero = vec![0; spec.resources.len()];
     let (mut plan, mut units, mut idle) = (Plan::default(), Vec::new(), spec.capacity.clone());
     for pods in observed.pods {

@@ -17,14 +17,8 @@ pub(crate) fn quantity(resource: &str, amount: i64) -> String {
     Quantity::new(amount, if is_bytes { Format::BinarySi } else { Format::DecimalSi }).to_string()
 }
 
-/// It has no tenants, so it limits no binding.
-pub(super) fn invalid(pool: &Pool, Invalid(reason, message): &Invalid, now: &str) -> Value {
-    let valid = next_condition(&pool.object, "Valid", false, (reason, message), now);
-    json!({"observedGeneration": pool.object["generation"], "conditions": [valid]})
-}
-
 /// `refusal` says why some eviction was refused.
-pub(super) fn valid(pool: &Pool, spec: &Spec, plan: &Plan, refusal: Option<&str>, now: &str) -> Value {
+pub(super) fn of(pool: &Pool, spec: &Spec, plan: &Plan, refusal: Option<&str>, now: &str) -> Value {
     let map = |amounts: &[i64]| -> Value {
         spec.resources.iter().zip(amounts).map(|(name, amount)| (name.clone(), quantity(name, *amount))).collect()
     };
@@ -36,7 +30,8 @@ pub(super) fn valid(pool: &Pool, spec: &Spec, plan: &Plan, refusal: Option<&str>
             "used": map(&account.used), "limit": map(&account.limit), "waitingPods": account.waiting,
         }));
     }
-    let mut conditions = vec![next_condition(&pool.object, "Valid", true, ("Valid", ""), now)];
+    let cause = spec.invalid.as_ref().map_or(("Valid", ""), |Invalid(reason, message)| (*reason, message.as_str()));
+    let mut conditions = vec![next_condition(&pool.object, "Valid", spec.invalid.is_none(), cause, now)];
     if let Some(why) = refusal.filter(|_| plan.is_blocked) {
         conditions.push(next_condition(&pool.object, "ReclaimBlocked", true, ("EvictionRefused", why), now));
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::foreign::Foreign;
 use super::limits::{Budget, over_budget};
-use super::model::{Pod, Pool, Spec, in_force};
+use super::model::{Pod, Pool, Spec, in_force, validate_pool};
 use super::plan::{Plan, plan};
 use super::units::{Observed, Outlook, Pods, Unit};
 use crate::gang::{Lifetime, Member, Rules};
@@ -392,25 +392,61 @@ fn nothing_is_evicted_if_a_budget_allows_only_some_of_the_victims() {
 }
 
 #[test]
-fn a_pool_that_makes_no_sense_says_why() {
+fn an_invalid_pool_says_why_and_keeps_what_it_can_enforce() {
     let pool = |name: &str, spec: Value| Arc::new(Pool::from_json(&json!({"metadata": {"name": name}, "spec": spec})));
     let pools = [
-        pool("a", json!({"capacity": {"cpu": 1}, "tenants": [{"namespace": "x", "guarantee": {"cpu": "1500m"}}]})),
-        pool("b", json!({"capacity": {"cpus": 1}})),
+        pool("a", json!({"capacity": {"cpu": 1}, "tenants": [{"namespace": "u", "guarantee": {"cpu": "1500m"}}]})),
+        pool("b", json!({"capacity": {"cpus": 1}, "tenants": [{"namespace": "v"}]})),
         pool("c", json!({"capacity": {"cpu": 1}, "tenants": [{"namespace": "x"}]})),
-        pool("d", json!({"capacity": {"cpu": 1}, "tenants": [{"namespace": "x"}]})),
+        pool("d", json!({"capacity": {"cpu": 1}, "tenants": [{"namespace": "x"}, {"namespace": "z"}]})),
         pool("e", json!({"capacity": {"cpu": 1}, "tenants": [{"namespace": "y", "guarantee": {"memory": 1}}]})),
     ];
-    let said: Vec<String> =
-        in_force(&pools).into_iter().map(|(_, spec)| spec.err().map(|why| why.1).unwrap_or_default()).collect();
+
+    let summary = |spec: &Spec| {
+        let tenants: Vec<_> = spec.tenants.iter().map(|own| format!("{} {:?}", own.namespace, own.guarantee)).collect();
+        let cause = spec.invalid.as_ref().map_or("", |invalid| &invalid.1);
+        format!("{:?} for {}: {cause}", spec.capacity, tenants.join(", "))
+    };
+    let enforced: Vec<String> = in_force(&pools).iter().map(|(_, spec)| summary(spec)).collect();
+
     let wanted = [
-        "the guarantees of cpu add up to 1500m, the capacity is 1: lower them or raise it",
-        "no pod can request \"cpus\" (examples: cpu, memory, pods, example.com/gpu)",
-        "",
-        "namespace x is in QuotaPool c: remove it from one of the two",
-        "namespace y is guaranteed memory: add that to spec.capacity",
+        "[1000] for u [0]: the guarantees of cpu add up to 1500m, the capacity is 1: lower them or raise it",
+        "[0, 0, 0] for v [0, 0, 0]: no pod can request \"cpus\" (examples: cpu, memory, pods, example.com/gpu)",
+        "[1000] for x [0]: ",
+        "[1000] for z [0]: namespace x is in QuotaPool c: remove it from one of the two",
+        "[1000] for y [0]: namespace y is guaranteed memory: add that to spec.capacity",
     ];
-    assert_eq!(said, wanted);
+    assert_eq!(enforced, wanted);
+}
+
+#[test]
+fn an_invalid_pool_holds_its_capacity_and_evicts_nothing() {
+    let tenants = json!([{"namespace": "t0"}, {"namespace": "t1", "guarantee": {"cpu": 10}}]);
+    let mut world = World::new(2, &[(1, 0), (1, 0)]);
+    world.spec = Pool::from_json(&json!({"spec": {"capacity": {"cpu": 2}, "tenants": tenants}})).spec;
+
+    world.submit(0, "first", 5, 1, 0);
+    world.settle();
+    world.submit(1, "second", 1, 1, 9);
+    world.settle();
+
+    let bound = world.pods.iter().flatten().filter(|pod| pod.bound).map(|pod| pod.key.1.as_str());
+    assert_eq!(bound.collect::<Vec<_>>(), ["first.000001", "first.000002"]);
+    let waiting = world.plan().waiting;
+    assert_eq!(waiting.iter().filter(|(_, why)| why.contains("; the pool is invalid: the guarantees")).count(), 4);
+}
+
+#[test]
+fn only_an_added_namespace_conflicts_with_another_pool() {
+    let spec = |namespaces: &[&str]| {
+        let tenants: Vec<Value> = namespaces.iter().map(|namespace| json!({"namespace": namespace})).collect();
+        json!({"capacity": {"cpu": 1}, "tenants": tenants})
+    };
+    let other = spec(&["x"]);
+    let edit = |old, new| validate_pool(&spec(new), Some(&spec(old)), &[("other", &other)]);
+
+    assert_eq!(edit(&["x"], &["x", "y"]), Ok(()));
+    assert_eq!(edit(&["y"], &["x", "y"]).unwrap_err(), "namespace x is in QuotaPool other: remove it from one of the two");
 }
 
 proptest! {

@@ -1,9 +1,12 @@
-//! Holds a binding to its namespace's limit in a QuotaPool, and to the pool's capacity, as the pool's status gives them.
+//! Holds a pod to its namespace's limit in a QuotaPool, and to the pool's capacity, as the pool's status gives them.
 //!
 //! The store keeps no usage per namespace, which every cluster would pay for. A binding in a pool adds to counters that only
 //! grow. The member reads a counter and the usage at one revision, and bounds the counter by its value then plus what was
 //! free then. So bindings that race on any members cannot exceed the limit together, and there is no state to build when a
 //! pool is created, and none that can drift.
+//!
+//! A pod that is created with its node, and a resize, are never pending, so the pool has not raised the limit for them.
+//! They may take the namespace's share, or whatever the limits of the other tenants leave of the capacity.
 //!
 //! The devices of a claim count from its allocation on, under each extended resource name of their DeviceClass. A pod
 //! does not pay again for the extended resources that it gets through a claim.
@@ -47,6 +50,8 @@ pub(super) struct Shares {
 pub(super) enum Demand<'a> {
     /// By resource.
     Pod(&'a Amounts),
+    /// By resource, of a pod that is created with its node or resized.
+    Unscheduled(&'a Amounts),
     /// By DeviceClass.
     Devices(&'a Amounts),
 }
@@ -57,6 +62,8 @@ struct Pool {
     capacity: Resources,
     /// By namespace.
     limits: BTreeMap<String, Resources>,
+    /// By namespace: the limit without what it has borrowed.
+    shares: BTreeMap<String, Resources>,
 }
 
 /// What the bound pods, or the allocated claims, of some namespaces take.
@@ -95,6 +102,8 @@ impl Shares {
         let Some((pool, limit)) = pools.iter().find_map(|pool| Some((pool, pool.limits.get(namespace)?))) else {
             return Ok(());
         };
+        let unclaimed = matches!(demand, Demand::Unscheduled(_)).then(|| pool.unscheduled_limit(namespace));
+        let limit = unclaimed.as_ref().unwrap_or(limit);
         let classes = self.classes_of(pool, storage).await?;
         let of_classes = |counts: &Amounts, resource: &str| -> i64 {
             classes.iter().filter(|(own, _)| own == resource).filter_map(|(_, class)| counts.get(class)).sum()
@@ -120,7 +129,7 @@ impl Shares {
             let mut deltas = Vec::new();
             for (name, _) in pool.capacity.iter() {
                 let by = match demand {
-                    Demand::Pod(amounts) => amounts.get(name).copied().unwrap_or(0),
+                    Demand::Pod(amounts) | Demand::Unscheduled(amounts) => amounts.get(name).copied().unwrap_or(0),
                     Demand::Devices(counts) => of_classes(counts, name),
                 };
                 if by <= 0 {
@@ -176,17 +185,36 @@ impl Shares {
 }
 
 impl Pool {
-    /// None for a pool that is not in force: its status has no tenants.
+    /// None until the leader has written the pool's status.
     fn read(stored: &Stored) -> Option<Self> {
         let pool = stored.object().ok()?;
-        let limit = |tenant: &Value| {
-            Some((tenant["namespace"].as_str()?.to_owned(), Resources::from_json(tenant.get("limit")).ok()?))
+        let tenants = pool.get("/status/tenants")?.as_array()?;
+        let by_namespace = |field: &str| -> BTreeMap<String, Resources> {
+            let read = |tenant: &Value| {
+                Some((tenant["namespace"].as_str()?.to_owned(), Resources::from_json(tenant.get(field)).ok()?))
+            };
+            tenants.iter().filter_map(read).collect()
         };
+
         Some(Self {
             name: pool.name().to_owned(),
             capacity: Resources::from_json(pool.get("/status/capacity")).ok()?,
-            limits: pool.get("/status/tenants")?.as_array()?.iter().filter_map(limit).collect(),
+            limits: by_namespace("limit"),
+            shares: by_namespace("share"),
         })
+    }
+
+    /// It excludes what the pool is reclaiming for another tenant, which the replacement of an evicted pod would take back.
+    fn unscheduled_limit(&self, namespace: &str) -> Resources {
+        let mut left = self.capacity.clone();
+        for (_, limit) in self.limits.iter().filter(|(other, _)| *other != namespace) {
+            left.subtract(limit);
+        }
+
+        if let Some(share) = self.shares.get(namespace) {
+            left.raise_to(share);
+        }
+        left
     }
 }
 
@@ -297,11 +325,23 @@ fn of_claim(claim: &Stored) -> Result<Option<Amounts>, Status> {
 
 /// 409 that names the pool, if the counter is one of a pool.
 pub(super) fn exceeded(counter: &[u8], resource: &str) -> Option<Status> {
+    let (pool, why) = violation(counter, resource)?;
+    Some(Status::conflict(&GroupResource::new(GROUP, PLURAL), pool, why))
+}
+
+/// The same as a 403.
+pub(super) fn forbidden(counter: &[u8], resource: &str) -> Option<Status> {
+    let (pool, why) = violation(counter, resource)?;
+    Some(Status::forbidden(&GroupResource::new("", "pods"), "", format!("exceeded QuotaPool {pool}: {why}")))
+}
+
+/// The pool's name, and what it lacks.
+fn violation<'a>(counter: &'a [u8], resource: &str) -> Option<(&'a str, String)> {
     let rest = std::str::from_utf8(counter.strip_prefix(&*key::internal("share", ""))?).ok()?;
     let (pool, namespace) = rest.strip_suffix(':')?.split_once('/')?;
     let why = match namespace {
         "" => format!("the pool has not enough {resource} left"),
         _ => format!("namespace {namespace:?} would exceed its share of {resource}"),
     };
-    Some(Status::conflict(&GroupResource::new(GROUP, PLURAL), pool, why))
+    Some((pool, why))
 }
