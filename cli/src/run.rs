@@ -15,4 +15,5 @@ pub(crate) mod manifests;
 pub(crate) mod node_agent;
 pub(crate) mod node_config;
 mod rehearsal;
+mod validators;
 mod volume_backups;

@@ -53,7 +53,7 @@ mod tainteviction;
 mod templates;
 mod tokencleaner;
 mod tokens;
-mod volumes;
+pub(crate) mod volumes;
 
 /// The controllers that work from the shared cache alone. The garbage collector, the quota counter and the storage
 /// version migrator bring their own watches.

@@ -57,6 +57,7 @@ use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 
 use crate::builtin::garbage::Collection;
+pub use crate::builtin::volumes::reclaim::validate_class_annotation;
 use crate::control_loop::ControllerLoop;
 use crate::grace::Grace;
 pub use crate::informer::Informers;

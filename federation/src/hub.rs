@@ -31,3 +31,13 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
         scope.cancelled().await;
     })
 }
+
+/// Validates the labels and annotations that switch a behaviour of the hub for one object.
+pub fn validate_switch(key: &str, value: &str) -> Result<(), String> {
+    let switches =
+        [crate::propagate::LOCAL_LABEL, crate::fencing::NO_PODS_ANNOTATION, crate::credentials::EXCHANGE_ANNOTATION];
+    if switches.contains(&key) && !matches!(value, "true" | "false") {
+        return Err("expected \"true\" or \"false\"".to_owned());
+    }
+    Ok(())
+}

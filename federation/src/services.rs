@@ -53,6 +53,7 @@ pub(crate) use self::definitions::{EXPORT_DEFINITION, ZONE_DEFINITION};
 pub(crate) use self::exporter::spawn;
 pub use self::global::server::serve_names;
 pub(crate) use self::importer::import;
+pub use self::offer::validate_node_annotation;
 pub use self::settings::{
     BACKENDS_ANNOTATION, HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION,
     SPILL_OVER_ANNOTATION, WEIGHTS_ANNOTATION, validate_annotation,

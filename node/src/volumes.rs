@@ -46,6 +46,7 @@ pub use certificate::CertificateError;
 pub use content::{File, Payload};
 pub use key::KeyError;
 pub use mounts::{MountError, ReadError};
+pub use persistent::csi::validate_annotation;
 pub use trust_bundle::TrustBundleError;
 pub(crate) use usage::{disk_bytes, disk_usage};
 

@@ -24,8 +24,9 @@ use quorate_reflector::client::{self, Client, escape};
 
 use crate::api::{self, ApiError};
 use cluster::Cluster;
+pub use cluster::validate_pod_annotation;
 pub use plan::Plan;
-pub use request::{Request, Schedulers};
+pub use request::{Request, Schedulers, validate_policy};
 
 /// Plans that are made in one run, each without the controllers that the last one found unable to replace a pod.
 const MAX_PLANS: usize = 8;

@@ -94,8 +94,8 @@ def mount_tmpfs(path: Path, size: str) -> None:
 def trash(cluster: Cluster) -> None:
     """Retention, a restart, a later claim of the same name, and the purge."""
     cluster.start(nodes=1)
-    set_retention("a week")
-    await_event("quorate-local", 'invalid .* "a week"')
+    refusal = attempt("kubectl", "annotate", "storageclass/quorate-local", f"{PREFIX}/trash-retention=a week").stderr
+    assert 'Invalid value: "a week": expected a duration' in refusal, refusal
     volume = delete(filled("db"))
     cluster.nodes["n1"].stop(signal.SIGKILL)
     cluster.node(1)

@@ -118,8 +118,8 @@ def backup(cluster: Cluster) -> None:
     kubectl("annotate", "pvc/cache", f"{PREFIX}/backup=false")
     assert not condition("pvc/files", "BackedUp"), "a bucket alone turns nothing on"
 
-    schedule("hourly")
-    claim.await_condition("InvalidSetting", '"hourly"')
+    refusal = attempt("kubectl", "annotate", "storageclass/quorate-local", f"{PREFIX}/backup-interval=hourly").stderr
+    assert 'Invalid value: "hourly": expected 10s to 744h' in refusal, refusal
     schedule("20s")
     claim.await_condition("Verified")
     empty.await_condition("Verified")

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
+from harness.commands import attempt
 from lan import API, PATIENCE, Host, Machine, eventually, get, kubectl, lan
 
 CLUSTER_DNS = "10.96.0.10"
@@ -128,8 +129,9 @@ def check_bad_input(node: Machine, pod: Host) -> None:
     await_event(node, "DNSForwardingLoop", f"{LOOPING}:53 forwards queries for corp.example")
     assert has_settings(pod)
 
-    configure({"hosts": "192.0.2.8 registry.example\n192.0.2.300 db.example"})
-    await_event(node, "InvalidDNSConfig", 'hosts, line 2: invalid address "192.0.2.300"')
+    patch = json.dumps({"data": {"hosts": "192.0.2.8 registry.example\n192.0.2.300 db.example"}})
+    refusal = attempt("kubectl", "-n", "kube-system", "patch", "configmap", "quorate-dns", "-p", patch).stderr
+    assert 'hosts, line 2: invalid address "192.0.2.300"' in refusal, refusal
     assert has_settings(pod)
 
 

@@ -14,6 +14,7 @@
 //! Bounds: the wait for webhooks in `webhook/circuit_breaker.rs` and [`Settings`]; CEL cost in `policy/evaluation.rs`.
 
 mod check_secrets;
+pub mod configuration;
 mod configured;
 mod context;
 mod deferred;
@@ -128,6 +129,9 @@ pub struct Settings {
     pub webhook_budget: Duration,
     /// The schedulers that the cluster runs itself; the plugin SchedulerName takes them as live.
     pub schedulers: Vec<String>,
+    pub validators: Vec<configuration::Validator>,
+    /// The cluster's addresses and names, for the validators.
+    pub cluster: quorate_apiserver_registry::settings::Settings,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -11,7 +11,7 @@ use quorate_api::status::Status;
 use quorate_apiserver_registry::certificates::pod_request;
 use quorate_apiserver_registry::display::text_at;
 
-use super::{Admission, AdmissionRequest, signers};
+use super::{Admission, AdmissionRequest, configuration, signers};
 
 impl Admission {
     /// Adds to the `errors` of a write. `verb` is the request's, as the authorizer saw it.
@@ -22,6 +22,8 @@ impl Admission {
         new: &Object,
         errors: &mut Vec<FieldError>,
     ) -> Result<(), Status> {
+        configuration::validate(request, new, errors).await?;
+
         let resource = request.resource();
         // Boxed, so that the writes of all other kinds do not carry their state.
         let found = match (resource.group.as_str(), resource.plural.as_str(), request.subresource) {

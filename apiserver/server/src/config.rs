@@ -65,6 +65,8 @@ pub struct ServerConfig {
     pub schedulers: Vec<String>,
     /// Addresses that a node gets into its serving certificate without showing that it has them.
     pub unverified_node_addresses: Vec<ipnet::IpNet>,
+    /// The parsers of Quorate's own configuration objects, which refuse an invalid write.
+    pub validators: Vec<admission::configuration::Validator>,
     /// Amends any object whose deletion begins, given the grace period that the request asks for.
     pub on_delete: Option<OnDelete>,
     /// A warning for clients that list pods as a table, as `kubectl get pods` does.
@@ -98,6 +100,7 @@ impl Default for ServerConfig {
             pod_groups: true,
             schedulers: Vec::new(),
             unverified_node_addresses: Vec::new(),
+            validators: Vec::new(),
             on_delete: None,
             pod_table_hint: None,
             warns_of_unsupported: false,
@@ -116,7 +119,12 @@ impl ServerConfig {
     }
 
     pub(crate) fn admission(&self) -> admission::Settings {
-        let (plugins, schedulers) = (self.plugins.clone(), self.schedulers.clone());
-        admission::Settings { plugins, webhook_budget: self.webhook_budget, schedulers }
+        admission::Settings {
+            plugins: self.plugins.clone(),
+            webhook_budget: self.webhook_budget,
+            schedulers: self.schedulers.clone(),
+            validators: self.validators.clone(),
+            cluster: self.cluster.clone(),
+        }
     }
 }

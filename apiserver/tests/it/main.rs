@@ -9,6 +9,7 @@ mod audit;
 mod binding_guards;
 mod bodies;
 mod certificates;
+mod configuration;
 mod custom;
 mod delete;
 mod devices;

@@ -41,3 +41,4 @@ pub use controller::run;
 pub use leader::Leader;
 pub use quorate_restic::protocol::{GROUP, RESOURCE};
 pub use routes::{Call, Routes};
+pub use volume::validate_annotation;

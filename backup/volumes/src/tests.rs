@@ -193,7 +193,7 @@ fn no_setting_is_silently_ignored() {
     assert_eq!(policy(Some("no"), Some("1h")), (true, true));
     assert_eq!(policy(Some("true"), None), (false, true));
     for invalid in ["", "0", "1s", "-1h", "60", "1d", "9999h"] {
-        assert_eq!(policy(None, Some(invalid)), (false, true), "{invalid}");
+        assert_eq!(policy(None, Some(invalid)), (true, true), "{invalid}");
     }
 }
 

@@ -10,6 +10,9 @@ use serde_json::Value;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_INTERVAL: Duration = Duration::from_hours(31 * 24);
+const EXPECTED_INTERVAL: &str = "expected 10s to 744h, such as 1h";
+/// For a class whose interval is invalid: it asks for backups, so it gets some.
+const FALLBACK_INTERVAL: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Volume {
@@ -46,6 +49,19 @@ pub(crate) struct Policy {
 
 pub(crate) fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
     object["metadata"]["annotations"][key].as_str()
+}
+
+fn parse_interval(text: &str) -> Option<Duration> {
+    quorate_api::duration::non_negative(text).ok().filter(|interval| (MIN_INTERVAL..=MAX_INTERVAL).contains(interval))
+}
+
+/// Validates a class's interval, or a claim's opt-out.
+pub fn validate_annotation(key: &str, value: &str) -> Result<(), String> {
+    match key {
+        INTERVAL if parse_interval(value).is_none() => Err(EXPECTED_INTERVAL.to_owned()),
+        ENABLED if !matches!(value, "true" | "false") => Err("expected \"true\" or \"false\"".to_owned()),
+        _ => Ok(()),
+    }
 }
 
 impl Volume {
@@ -106,11 +122,11 @@ impl Policy {
             (_, Some(interval)) => interval,
         };
 
-        let parsed = quorate_api::duration::non_negative(interval).ok();
-        let Some(parsed) = parsed.filter(|parsed| (MIN_INTERVAL..=MAX_INTERVAL).contains(parsed)) else {
-            return off(format!(
-                "class {class} has an invalid {INTERVAL} {interval:?}; expected 10s to 744h, such as 1h"
-            ));
+        let Some(parsed) = parse_interval(interval) else {
+            let problem = format!(
+                "class {class} has an invalid {INTERVAL} {interval:?}, so backups are daily; {EXPECTED_INTERVAL}"
+            );
+            return Self { interval: Some(FALLBACK_INTERVAL), problem: Some(problem) };
         };
 
         // A mistyped opt-out errs on the side of the data.

@@ -367,6 +367,7 @@ fn server_config(flags: &ApiFlags) -> anyhow::Result<ServerConfig> {
         webhook_budget: flags.admission_webhook_budget,
         request_timeout: flags.request_timeout,
         pod_groups: flags.pod_groups,
+        validators: crate::run::validators::all(flags.hub),
         on_delete: flags.hub.then_some(quorate_federation::propagate::inputs::deletion::note_options),
         pod_table_hint: flags.hub.then_some(hub_role::POD_TABLE_HINT),
         warns_of_unsupported: runs_for_nodes(flags, Part::Scheduler),

@@ -30,4 +30,5 @@ mod terminal;
 mod time_zones;
 mod undo;
 mod upgrade;
+mod validators;
 mod witness;

@@ -219,6 +219,14 @@ impl Node {
     }
 }
 
+/// Validates the address at which other clusters reach a Node.
+pub fn validate_node_annotation(key: &str, value: &str) -> Result<(), String> {
+    if key == ADDRESS_ANNOTATION && value.parse::<IpAddr>().is_err() {
+        return Err("expected an IP address".to_owned());
+    }
+    Ok(())
+}
+
 /// A [`Node`] as a mirror stores it; null if it does not decode.
 pub(super) fn project_node(node: &Value) -> Value {
     json!(Node::of(node).ok())

@@ -24,6 +24,7 @@ use std::time::Duration;
 use quorate_env::{Env, Scope};
 use tokio::net::{TcpListener, UdpSocket};
 
+pub use self::config_map::{NAME, NAMESPACE, validate};
 use self::handler::Responder;
 use self::machine::Machine;
 pub(crate) use self::reload::{Api, Sources};

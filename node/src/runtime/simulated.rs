@@ -26,6 +26,7 @@ mod usage;
 
 use life::Life;
 use usage::Meter;
+pub use usage::validate_annotation;
 
 /// An image of this name cannot be pulled.
 pub(crate) const MISSING_IMAGE: &str = "missing";

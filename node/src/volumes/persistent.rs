@@ -32,7 +32,7 @@ use crate::plugins::csi::Drivers;
 use crate::pod_spec::PodKey;
 
 mod claim;
-mod csi;
+pub(super) mod csi;
 mod damaged;
 mod directories;
 mod error;

@@ -194,7 +194,8 @@ pub(super) fn in_force(pools: &[Arc<Pool>]) -> Vec<(&Pool, Cow<'_, Spec>)> {
             if owner != pool.key.1 {
                 let spec = spec.to_mut();
                 spec.tenants.retain(|tenant| tenant.namespace != *namespace);
-                spec.invalid.get_or_insert_with(|| Invalid("NamespaceInAnotherPool", in_another_pool(namespace, owner)));
+                spec.invalid
+                    .get_or_insert_with(|| Invalid("NamespaceInAnotherPool", in_another_pool(namespace, owner)));
             }
         }
         enforced.push((pool, spec));

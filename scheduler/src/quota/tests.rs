@@ -446,7 +446,10 @@ fn only_an_added_namespace_conflicts_with_another_pool() {
     let edit = |old, new| validate_pool(&spec(new), Some(&spec(old)), &[("other", &other)]);
 
     assert_eq!(edit(&["x"], &["x", "y"]), Ok(()));
-    assert_eq!(edit(&["y"], &["x", "y"]).unwrap_err(), "namespace x is in QuotaPool other: remove it from one of the two");
+    assert_eq!(
+        edit(&["y"], &["x", "y"]).unwrap_err(),
+        "namespace x is in QuotaPool other: remove it from one of the two"
+    );
 }
 
 proptest! {

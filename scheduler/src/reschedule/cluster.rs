@@ -19,7 +19,8 @@ use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// With the value `false`, either keeps a pod where it is.
-const OPT_OUT: [&str; 2] = ["scheduling.quorate.io/reschedule", "cluster-autoscaler.kubernetes.io/safe-to-evict"];
+const RESCHEDULE: &str = "scheduling.quorate.io/reschedule";
+const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 /// The controllers whose templates are compared with their pods.
 pub(super) static OWNERS: [Resource; 4] = [
     Resource::new("apps/v1", "replicasets", "ReplicaSet"),
@@ -213,7 +214,11 @@ impl Facts {
                 || volume["ephemeral"].is_object()
                 || claim.is_some_and(|claim| self.local_claims.contains(&(namespace.to_owned(), claim.to_owned())))
         };
-        if OPT_OUT.iter().any(|name| pod["metadata"]["annotations"][name] == "false") {
+        let annotations = &pod["metadata"]["annotations"];
+        // A mistyped value is most likely an opt-out too.
+        if annotations[RESCHEDULE].as_str().is_some_and(|value| value != "true")
+            || annotations[SAFE_TO_EVICT] == "false"
+        {
             return Some("it has opted out");
         }
         if items(spec, "/volumes").iter().any(is_local) {
@@ -271,4 +276,12 @@ fn is_within(part: &Value, whole: &Value) -> bool {
         Value::Array(list) => list.iter().all(|own| items(whole, "").iter().any(|other| is_within(own, other))),
         _ => part == whole,
     }
+}
+
+/// Validates a pod's opt-out.
+pub fn validate_pod_annotation(key: &str, value: &str) -> Result<(), String> {
+    if key == RESCHEDULE && !matches!(value, "true" | "false") {
+        return Err("expected \"true\" or \"false\"".to_owned());
+    }
+    Ok(())
 }

@@ -92,6 +92,11 @@ impl Limits {
     }
 }
 
+/// Validates the spec of a ReschedulePolicy.
+pub fn validate_policy(spec: &Value) -> Result<(), String> {
+    Request::from_json(spec, Schedulers::default()).map(drop).map_err(|error| error.to_string())
+}
+
 impl Request {
     /// Only pods of `schedulers` are moved.
     pub fn from_json(spec: &Value, schedulers: Schedulers) -> Result<Self, Error> {

@@ -163,6 +163,7 @@ fn pods_that_must_stay_say_why() {
     world.pod("job", "n0", 1)["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "job", "controller": true}]);
     world.pod("local", "n0", 1)["spec"]["volumes"] = json!([{"hostPath": {"path": "/data"}}]);
+    world.pod("mistyped", "n0", 1)["metadata"]["annotations"] = json!({"scheduling.quorate.io/reschedule": "no"});
     world.pod("opted", "n0", 1)["metadata"]["annotations"] = json!({"scheduling.quorate.io/reschedule": "false"});
     world.pod("other", "n0", 1)["spec"]["schedulerName"] = "other".into();
     let wanted = [
@@ -174,9 +175,10 @@ fn pods_that_must_stay_say_why() {
         "a/huge: it fits on no other node",
         "a/job: it belongs to a Job",
         "a/local: it has a node-local volume",
+        "a/mistyped: it has opted out",
         "a/opted: it has opted out",
         "a/other: it belongs to an outside scheduler",
-        "Not reached: node n0 keeps 8 of its pods",
+        "Not reached: node n0 keeps 9 of its pods",
     ];
     assert_eq!(lines(&world.plan(json!({"emptyNodes": ["n0"]}), json!({"belowPriority": 5}))), wanted);
 }

@@ -57,7 +57,9 @@ pub(super) enum Failure {
     #[error("failed to call webhook: {0}")]
     Unreached(#[from] CallError),
     /// The call timed out early, so `failurePolicy: Ignore` does not apply.
-    #[error("earlier webhooks have used up the request's time (--admission-webhook-budget); fix or remove those that hang")]
+    #[error(
+        "earlier webhooks have used up the request's time (--admission-webhook-budget); fix or remove those that hang"
+    )]
     BudgetSpent,
     #[error("failed to call webhook: {}", .0.message)]
     Refused(Status),

@@ -122,7 +122,9 @@ fn pending_clone(cache: &Cache, source: &PersistentVolume) -> Option<String> {
 fn deletion(cache: &Cache, volume: &PersistentVolume) -> String {
     let of_volume = volume.annotations().get(TRASH_SECONDS).and_then(|text| text.parse().ok());
     let class = cache.storage_classes.get(&ObjectKey::cluster(volume.class()));
-    let keep_seconds = of_volume.or_else(|| trash_seconds(class.as_deref()?).ok()).unwrap_or(DEFAULT_TRASH_SECONDS);
+    // An invalid retention may have meant any length, so it expires nothing.
+    let of_class = class.as_deref().map(|class| trash_seconds(class).unwrap_or(u32::MAX));
+    let keep_seconds = of_volume.or(of_class).unwrap_or(DEFAULT_TRASH_SECONDS);
     if keep_seconds == 0 {
         return REQUESTED.to_owned();
     }
@@ -133,12 +135,26 @@ fn deletion(cache: &Cache, volume: &PersistentVolume) -> String {
 
 pub(super) fn trash_seconds(class: &StorageClass) -> Result<u32, String> {
     let Some(text) = class.annotations().get(TRASH_RETENTION) else { return Ok(DEFAULT_TRASH_SECONDS) };
-    let span = if text == "0" { Ok(Span::new()) } else { text.parse() };
-    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
 
-    duration.ok().and_then(|duration| u32::try_from(duration.as_secs()).ok()).ok_or_else(|| {
-        format!("invalid {TRASH_RETENTION} {text:?} (examples: 0, 90m, 7d); deleted volumes are kept for a day")
+    parse_retention(text).ok_or_else(|| {
+        format!(
+            "invalid {TRASH_RETENTION} {text:?} (examples: 0, 90m, 7d); deleted volumes are kept until they are purged"
+        )
     })
+}
+
+fn parse_retention(text: &str) -> Option<u32> {
+    let span = if text == "0" { Span::new() } else { text.parse().ok()? };
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    u32::try_from(duration.as_secs()).ok()
+}
+
+/// Validates how long a StorageClass keeps deleted volumes.
+pub fn validate_class_annotation(key: &str, value: &str) -> Result<(), String> {
+    if key == TRASH_RETENTION && parse_retention(value).is_none() {
+        return Err("expected a duration (examples: 0, 90m, 7d)".to_owned());
+    }
+    Ok(())
 }
 
 /// Lets a volume go that is being deleted.

@@ -21,7 +21,7 @@ pub(crate) struct Exposure {
     pub(crate) uid: Option<String>,
     pub(crate) load_balancer_ranges: Option<Vec<IpNet>>,
     pub(crate) node_port_ranges: Option<Vec<IpNet>>,
-    /// The first entry of [`NODE_PORT_RANGES_ANNOTATION`] that is no range. The API server validates the other ranges.
+    /// The first entry of [`NODE_PORT_RANGES_ANNOTATION`] that is no range.
     pub(crate) invalid_range: Option<String>,
     pub(crate) health_check_port: Option<u16>,
     /// Another proxy implements it, so it gets no rules here.
@@ -39,11 +39,11 @@ impl Exposure {
         let field: Vec<&str> = spec.load_balancer_source_ranges.iter().flatten().map(|text| text.trim()).collect();
         let load_balancer = if field.is_empty() { annotation(LOAD_BALANCER_RANGES).unwrap_or_default() } else { field };
         let node_ports = annotation(NODE_PORT_RANGES_ANNOTATION);
-        let invalid = node_ports.iter().flatten().find(|text| text.parse::<IpNet>().is_err());
+        let invalid = node_ports.as_deref().and_then(first_invalid);
         let exposure = Self {
             uid: None,
             load_balancer_ranges: (!load_balancer.is_empty()).then(|| ranges(&load_balancer)),
-            invalid_range: invalid.map(|text| text.chars().take(MAX_QUOTED_CHARS).collect()),
+            invalid_range: invalid,
             node_port_ranges: node_ports.as_deref().map(ranges),
             health_check_port: spec.health_check_node_port.and_then(|port| port.try_into().ok()).filter(|p| *p != 0),
             has_other_proxy: service.metadata.labels.iter().any(|labels| labels.contains_key(PROXY_NAME_LABEL)),
@@ -70,6 +70,21 @@ impl Exposure {
         };
         Some((service, message))
     }
+}
+
+/// Validates a Service's source ranges for its node ports.
+pub fn validate_service_annotation(key: &str, value: &str) -> Result<(), String> {
+    if key == NODE_PORT_RANGES_ANNOTATION
+        && let Some(range) = first_invalid(&entries(value))
+    {
+        return Err(format!("invalid range {range:?} (example: 192.0.2.0/24,198.51.100.7/32)"));
+    }
+    Ok(())
+}
+
+fn first_invalid(entries: &[&str]) -> Option<String> {
+    let invalid = entries.iter().find(|text| text.parse::<IpNet>().is_err())?;
+    Some(invalid.chars().take(MAX_QUOTED_CHARS).collect())
 }
 
 fn entries(text: &str) -> Vec<&str> {

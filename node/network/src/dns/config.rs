@@ -1,7 +1,8 @@
 //! The settings in the ConfigMap `kube-system/quorate-dns`. Pure.
 //!
 //! Every value has the syntax of a hosts file: words, one entry to a line, and `#` comments. One error rejects the whole
-//! ConfigMap, since half of it could send a company's names to a public resolver.
+//! ConfigMap, since half of it could send a company's names to a public resolver. A node that has no earlier settings to
+//! keep uses [`Config::salvage`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -39,6 +40,8 @@ pub(super) struct Config {
     rewrites: BTreeMap<Name, Name>,
     cache_seconds: Option<u32>,
     stale_seconds: Option<u32>,
+    /// Whether names outside the stub domains get no resolver: an invalid line may have been meant for any of them.
+    pub(super) is_closed: bool,
 }
 
 type LineParser = fn(&mut Config, &[&str], &Zone) -> Result<(), String>;
@@ -46,23 +49,42 @@ type LineParser = fn(&mut Config, &[&str], &Zone) -> Result<(), String>;
 impl Config {
     /// The error is for the user, and names the key and the line.
     pub(super) fn parse(data: &Data, zone: &Zone) -> Result<Self, String> {
+        let (config, error) = Self::salvage(data, zone);
+        error.map_or(Ok(config), Err)
+    }
+
+    /// The valid lines, and the first error.
+    pub(super) fn salvage(data: &Data, zone: &Zone) -> (Self, Option<String>) {
         let mut config = Self::default();
+        let mut first_error = None;
 
         for (key, text) in data {
-            let parse_line = line_parser(key)?;
-            let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-
-            for (index, line) in text.split(['\n', '\r']).enumerate() {
-                let located = |error| format!("{key}, line {}: {error}", index + 1);
-                let words = words(line).map_err(located)?;
-                if !words.is_empty() {
-                    parse_line(&mut config, &words, zone).map_err(located)?;
-                }
+            if let Err(error) = config.add_key(key, text, zone) {
+                config.is_closed |= !matches!(key.as_str(), "cacheSeconds" | "staleSeconds");
+                first_error.get_or_insert(error);
             }
         }
 
-        config.check_rewrites()?;
-        Ok(config)
+        if let Err(error) = config.check_rewrites() {
+            config.rewrites.clear();
+            config.is_closed = true;
+            first_error.get_or_insert(error);
+        }
+        (config, first_error)
+    }
+
+    /// Adds every valid line, and returns the first error.
+    fn add_key(&mut self, key: &str, text: &str, zone: &Zone) -> Result<(), String> {
+        let parse_line = line_parser(key)?;
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut outcome = Ok(());
+
+        for (index, line) in text.split(['\n', '\r']).enumerate() {
+            let added =
+                words(line).and_then(|words| if words.is_empty() { Ok(()) } else { parse_line(self, &words, zone) });
+            outcome = outcome.and(added.map_err(|error| format!("{key}, line {}: {error}", index + 1)));
+        }
+        outcome
     }
 
     pub(super) fn cache_seconds(&self) -> u32 {
@@ -117,12 +139,11 @@ impl Config {
             return Err("expected a domain and its resolvers (example: corp.example 10.0.0.53)".into());
         };
         let domain = outside(parse_name(domain)?, zone)?;
-        add_resolvers(self.stub_domains.entry(domain).or_default(), &words[1..], zone)?;
-
-        if self.stub_domains.len() > MAX_STUB_DOMAINS {
+        if self.stub_domains.len() == MAX_STUB_DOMAINS && !self.stub_domains.contains_key(&domain) {
             return Err(format!("more than {MAX_STUB_DOMAINS} stub domains"));
         }
-        Ok(())
+
+        add_resolvers(self.stub_domains.entry(domain).or_default(), &words[1..], zone)
     }
 
     fn add_host(&mut self, words: &[&str], zone: &Zone) -> Result<(), String> {
@@ -208,11 +229,10 @@ fn add_resolvers(resolvers: &mut Vec<SocketAddr>, words: &[&str], zone: &Zone) -
         if resolver == SocketAddr::new(zone.server(), PORT) {
             return Err(format!("{word} is the cluster's own DNS address, which would be a forwarding loop"));
         }
+        if resolvers.len() == MAX_UPSTREAMS {
+            return Err(format!("more than {MAX_UPSTREAMS} resolvers"));
+        }
         resolvers.push(resolver);
-    }
-
-    if resolvers.len() > MAX_UPSTREAMS {
-        return Err(format!("more than {MAX_UPSTREAMS} resolvers"));
     }
     Ok(())
 }

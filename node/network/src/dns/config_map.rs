@@ -1,6 +1,7 @@
-//! Where the settings come from: the ConfigMap, and a copy of its last good data on disk.
+//! Where the settings come from: the ConfigMap, and a copy on disk of the data that is in force.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use super::config::{Config, Data};
 use super::zone::Zone;
 use crate::outage;
 
-pub(super) const NAMESPACE: &str = "kube-system";
-pub(super) const NAME: &str = "quorate-dns";
+pub const NAMESPACE: &str = "kube-system";
+pub const NAME: &str = "quorate-dns";
 /// The ConfigMap's `data` as JSON. A cache: the API's answer replaces it.
 const FILE: &str = "dns-config.json";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,14 +79,30 @@ async fn await_permission(api: &kube::Api<ConfigMap>, env: &Env) {
     }
 }
 
-pub(super) fn data_of(config_map: &ConfigMap) -> Result<Data, String> {
+/// Validates the ConfigMap as the nodes of a cluster with this domain and DNS address would.
+pub fn validate(config_map: &ConfigMap, domain: &str, address: IpAddr) -> Result<(), String> {
+    let zone = Zone::new(domain, address).ok_or_else(|| format!("the cluster domain {domain:?} is not a DNS name"))?;
+    parse(config_map, &zone).map(drop)
+}
+
+pub(super) fn parse(config_map: &ConfigMap, zone: &Zone) -> Result<Config, String> {
     match config_map.binary_data.iter().flatten().next() {
         Some((key, _)) => Err(format!("{key} is in binaryData; save it as UTF-8 and put it in data")),
-        None => Ok(config_map.data.clone().unwrap_or_default()),
+        None => Config::parse(&data_of(config_map), zone),
     }
 }
 
-pub(super) async fn load(state_dir: &Path, zone: &Zone) -> Result<Config, String> {
+/// It includes `binaryData` as text, so that [`Config::salvage`] overlooks no key.
+pub(super) fn data_of(config_map: &ConfigMap) -> Data {
+    let binary = config_map.binary_data.iter().flatten();
+    let mut data = config_map.data.clone().unwrap_or_default();
+
+    data.extend(binary.map(|(key, bytes)| (key.clone(), String::from_utf8_lossy(&bytes.0).into_owned())));
+    data
+}
+
+/// Empty if nothing is saved.
+pub(super) async fn load(state_dir: &Path) -> Result<Data, String> {
     let file = state_dir.join(FILE);
     let data = match tokio::fs::read(&file).await {
         Ok(json) => serde_json::from_slice(&json).map_err(|error| error.to_string()),
@@ -93,7 +110,7 @@ pub(super) async fn load(state_dir: &Path, zone: &Zone) -> Result<Config, String
         Err(error) => Err(error.to_string()),
     };
 
-    data.and_then(|data| Config::parse(&data, zone)).map_err(|error| format!("{}: {error}", file.display()))
+    data.map_err(|error| format!("{}: {error}", file.display()))
 }
 
 pub(super) async fn save(state_dir: PathBuf, data: Data) -> std::io::Result<()> {

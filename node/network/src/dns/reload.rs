@@ -25,6 +25,7 @@ const REREAD_EVERY: Duration = Duration::from_secs(2);
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
 /// Events expire, so a lasting problem is reported again.
 const REPORT_EVERY: Duration = Duration::from_mins(20);
+const INVALID: &str = "InvalidDNSConfig";
 const LOOP: &str = "DNSForwardingLoop";
 
 /// The agent has both, its standby only the directory.
@@ -53,6 +54,8 @@ struct Reloader {
     machine: Option<Machine>,
     /// A version of the ConfigMap that is not both in force and saved.
     pending: Option<ConfigMap>,
+    /// Whether the settings in force come from a valid ConfigMap, or from its known absence.
+    has_valid_settings: bool,
     /// The messages of the last [`REPORT_EVERY`].
     reported: BTreeMap<String, Instant>,
     env: Env,
@@ -64,9 +67,14 @@ pub(super) async fn start(responder: Arc<Responder>, sources: Sources, follow_ma
     let machine = follow_machine.then(|| routes.machine.clone());
 
     let mut damage = None;
+    let mut has_valid_settings = false;
     if let Some(state_dir) = &sources.state_dir {
-        match config_map::load(state_dir, &responder.zone).await {
-            Ok(config) => routes.config = Arc::new(config),
+        match config_map::load(state_dir).await {
+            Ok(data) => {
+                let (config, error) = Config::salvage(&data, &responder.zone);
+                has_valid_settings = !data.is_empty() && error.is_none();
+                routes.config = Arc::new(config);
+            }
             Err(error) => {
                 let message = format!("cannot read {error}; DNS uses its defaults until it has read a valid ConfigMap");
                 tracing::warn!("{message}");
@@ -86,7 +94,15 @@ pub(super) async fn start(responder: Arc<Responder>, sources: Sources, follow_ma
         scope.spawn_lasting_until_cancelled("dns-config", config_map::follow(api.client.clone(), sender, env.clone()));
     }
 
-    let reloader = Reloader { responder, sources, machine, pending: None, reported: BTreeMap::new(), env: env.clone() };
+    let reloader = Reloader {
+        responder,
+        sources,
+        machine,
+        pending: None,
+        has_valid_settings,
+        reported: BTreeMap::new(),
+        env: env.clone(),
+    };
     scope.spawn_lasting_until_cancelled("dns-reload", reloader.run(latest, damage));
 }
 
@@ -126,29 +142,37 @@ impl Reloader {
         }
     }
 
-    async fn apply_pending(&self) -> Result<(), Problem> {
+    async fn apply_pending(&mut self) -> Result<(), Problem> {
         let Some(pending) = &self.pending else { return Ok(()) };
         let rejected = |reason, cause: String| Problem {
             reason,
             message: format!("the ConfigMap {NAMESPACE}/{NAME} is rejected, and the previous settings stay: {cause}"),
         };
-        let invalid = |cause| rejected("InvalidDNSConfig", cause);
 
-        let data = config_map::data_of(pending).map_err(invalid)?;
-        let config = Arc::new(Config::parse(&data, &self.responder.zone).map_err(invalid)?);
+        let data = config_map::data_of(pending);
+        let config = match config_map::parse(pending, &self.responder.zone) {
+            Ok(config) => Arc::new(config),
+            Err(cause) if self.has_valid_settings => return Err(rejected(INVALID, cause)),
+            Err(cause) => return Err(self.salvage(data, &cause).await),
+        };
         let current = self.responder.forwarder.routes();
         if config == current.config {
+            self.has_valid_settings = true;
             return self.save(data).await;
         }
 
         let configured = Routes { config: Arc::clone(&config), ..Routes::default() };
-        if let Some(route) = self.looping(&configured.all() - &current.all()).await.first() {
+        let looping = self.looping(&configured.all() - &current.all()).await;
+        // A node without earlier settings skips such a resolver instead, so that the other stub domains are in force.
+        if let Some(route) = looping.first().filter(|_| self.has_valid_settings) {
             return Err(rejected(LOOP, describe_loop(route)));
         }
+        let looping = &looping | &current.looping;
 
         // Saved first, so that a crash does not take back what pods have seen. A full disk must not block the change.
         let saved = self.save(data).await;
-        self.responder.forwarder.set_routes(Routes { config, ..Routes::clone(&current) });
+        self.responder.forwarder.set_routes(Routes { config, looping, ..Routes::clone(&current) });
+        self.has_valid_settings = true;
 
         let message = match &pending.metadata.resource_version {
             Some(version) => format!("applied version {version} of the ConfigMap {NAMESPACE}/{NAME}"),
@@ -157,6 +181,26 @@ impl Reloader {
         tracing::info!("{message}");
         self.record(Level::Normal, "DNSConfigApplied", message);
         saved
+    }
+
+    /// Applies what is valid of `data`. The defaults would send the names of its stub domains to the machine's resolvers.
+    async fn salvage(&self, data: Data, cause: &str) -> Problem {
+        let (config, _) = Config::salvage(&data, &self.responder.zone);
+        let effect = if config.is_closed { ", and resolves no other outside name" } else { "" };
+        let message = format!(
+            "the ConfigMap {NAMESPACE}/{NAME} is invalid and this node has no earlier settings, so it uses the valid \
+             lines{effect}: {cause}"
+        );
+
+        let current = self.responder.forwarder.routes();
+        if config != *current.config {
+            // The standby reads this copy.
+            if let Err(unsaved) = self.save(data).await {
+                tracing::warn!("{}", unsaved.message);
+            }
+            self.responder.forwarder.set_routes(Routes { config: Arc::new(config), ..Routes::clone(&current) });
+        }
+        Problem { reason: INVALID, message }
     }
 
     async fn save(&self, data: Data) -> Result<(), Problem> {
@@ -236,4 +280,55 @@ impl Reloader {
 fn describe_loop(Route { domain, resolver }: &Route) -> String {
     let names = if domain.is_root() { "outside names".to_owned() } else { domain.to_string() };
     format!("{resolver} forwards queries for {names} back to the cluster's DNS; fix that resolver or choose another")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::catalog::SharedCatalog;
+    use crate::dns::testing::{name, zone};
+
+    fn new_node() -> Reloader {
+        let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
+        let machine = Machine { resolvers: vec!["192.0.2.1:53".parse().unwrap()], ..Machine::default() };
+
+        Reloader {
+            responder: Arc::new(Responder::new(zone(), SharedCatalog::default(), machine, &env)),
+            sources: Sources::default(),
+            machine: None,
+            pending: None,
+            has_valid_settings: false,
+            reported: BTreeMap::new(),
+            env,
+        }
+    }
+
+    /// The resolvers of three names after the node has read `data`.
+    async fn resolvers_after(node: &mut Reloader, data: Value) -> [String; 3] {
+        node.pending = Some(serde_json::from_value(json!({"data": data})).unwrap());
+        let reason = node.apply_pending().await.err().map(|problem| problem.reason);
+        assert_eq!(reason, (data != json!({})).then_some(INVALID));
+
+        let routes = node.responder.forwarder.routes();
+        ["db.corp", "db.lab", "example"].map(|text| format!("{:?}", routes.resolvers(&name(text))))
+    }
+
+    #[tokio::test]
+    async fn a_new_node_sends_no_name_to_a_resolver_that_an_invalid_line_may_exclude() {
+        const MACHINE: &str = "[192.0.2.1:53]";
+        const CORP: &str = "[192.0.2.2:53]";
+        let mut node = new_node();
+
+        let data = json!({"cacheSeconds": "60s", "stubDomains": "corp 192.0.2.2"});
+        assert_eq!(resolvers_after(&mut node, data).await, [CORP, MACHINE, MACHINE]);
+
+        let data = json!({"stubDomains": "lab\ncorp 192.0.2.2"});
+        assert_eq!(resolvers_after(&mut node, data.clone()).await, [CORP, "[]", "[]"]);
+
+        // Once it has had valid settings, it keeps them.
+        assert_eq!(resolvers_after(&mut node, json!({})).await, [MACHINE; 3]);
+        assert_eq!(resolvers_after(&mut node, data).await, [MACHINE; 3]);
+    }
 }

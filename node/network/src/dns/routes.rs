@@ -30,7 +30,8 @@ impl Routes {
     /// In the order in which they are asked. A stub domain never falls back to the default resolvers.
     pub(super) fn resolvers(&self, name: &Name) -> Vec<SocketAddr> {
         let root = Name::root();
-        let (domain, resolvers) = self.config.stub_domain(name).unwrap_or((&root, self.defaults()));
+        let stub_domain = self.config.stub_domain(name).map(|(domain, resolvers)| (domain, resolvers.as_slice()));
+        let (domain, resolvers) = stub_domain.unwrap_or((&root, self.defaults()));
 
         routes_of(domain, resolvers).filter(|route| !self.looping.contains(route)).map(|route| route.resolver).collect()
     }
@@ -40,7 +41,10 @@ impl Routes {
         routes_of(&Name::root(), self.defaults()).chain(stubs).collect()
     }
 
-    fn defaults(&self) -> &Vec<SocketAddr> {
+    fn defaults(&self) -> &[SocketAddr] {
+        if self.config.is_closed {
+            return &[];
+        }
         if self.config.upstreams.is_empty() { &self.machine.resolvers } else { &self.config.upstreams }
     }
 }

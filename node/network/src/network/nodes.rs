@@ -61,7 +61,7 @@ impl VxlanSettings {
 
     fn of(node: &Node) -> Self {
         let label = |key: &str| node.metadata.labels.as_ref()?.get(key);
-        let port = label(VXLAN_PORT_LABEL).and_then(|text| text.parse().ok()).filter(|port| *port >= LOWEST_VXLAN_PORT);
+        let port = label(VXLAN_PORT_LABEL).and_then(|text| vxlan_port(text));
         let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
         Self {
             is_forced: label(VXLAN_LABEL).is_some_and(|value| value == "always"),
@@ -70,6 +70,21 @@ impl VxlanSettings {
             has_invalid_port: port.is_none() && label(VXLAN_PORT_LABEL).is_some(),
             reports_blocked_routes: conditions.any(|it| it.type_ == DIRECT_CONDITION && it.status == "True"),
         }
+    }
+}
+
+fn vxlan_port(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|port| *port >= LOWEST_VXLAN_PORT)
+}
+
+/// Validates a Node's labels for VXLAN.
+pub fn validate_node_label(key: &str, value: &str) -> Result<(), String> {
+    match key {
+        VXLAN_LABEL if !matches!(value, "always" | "no-fallback") => Err("expected always or no-fallback".to_owned()),
+        VXLAN_PORT_LABEL if vxlan_port(value).is_none() => {
+            Err(format!("expected a port from {LOWEST_VXLAN_PORT} to 65535"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -74,6 +74,17 @@ pub(super) fn of(
     Ok(Some(Life { span, exit_code: exit_code.unwrap_or(0) }))
 }
 
+/// Validates an annotation that sets a container's life. `key` has no container's name before it.
+pub(super) fn validate(key: &str, text: &str) -> Result<(), String> {
+    let expected = match key {
+        ANNOTATION_EXIT_CODE if code_of_attempt(text, 0).is_none() => "exit codes, such as 3 or 1,1,0",
+        ANNOTATION_EXIT_CODE_BY_INDEX if codes_by_index(text).is_none() => "a list of INDEX=CODE, such as 2=42,5=1",
+        RUN_SECONDS_ANNOTATION if text != FOREVER && seconds(text, 1.0).is_none() => "a number of seconds, or forever",
+        _ => return Ok(()),
+    };
+    Err(format!("expected {expected}"))
+}
+
 /// The name and value of the annotation that applies to one container.
 pub(super) fn annotation<'a>(
     pod: &'a BTreeMap<String, String>,

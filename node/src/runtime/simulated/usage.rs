@@ -41,6 +41,19 @@ impl Meter {
     }
 }
 
+fn parse_amount(text: &str) -> Option<Quantity> {
+    Quantity::parse(text).ok().filter(|amount| !amount.is_negative())
+}
+
+/// Validates a pod's annotation for simulated nodes, with or without a container's name before it.
+pub fn validate_annotation(key: &str, value: &str) -> Result<(), String> {
+    let key = key.find("simulated.quorate.io/").map_or(key, |start| &key[start..]);
+    if matches!(key, ANNOTATION_CPU | ANNOTATION_MEMORY) && parse_amount(value).is_none() {
+        return Err("expected a quantity, such as 250m or 64Mi".to_owned());
+    }
+    life::validate(key, value)
+}
+
 fn is_running(held: &Held) -> bool {
     held.container.state == ContainerState::Running
 }
@@ -57,10 +70,8 @@ impl SimulatedRuntime {
             let name = &held.container.name;
             let is_main = container(pod, name).is_some_and(|(kind, _)| kind == ContainerKind::Main);
             let amount = |key: &str| match life::annotation(annotations, name, is_main, key) {
-                Some((key, text)) => {
-                    let amount = Quantity::parse(text).ok().filter(|amount| !amount.is_negative());
-                    amount.ok_or_else(|| format!("annotation {key}: {text:?} is not a quantity such as 250m or 64Mi"))
-                }
+                Some((key, text)) => parse_amount(text)
+                    .ok_or_else(|| format!("annotation {key}: {text:?} is not a quantity such as 250m or 64Mi")),
                 None => Ok(Quantity::zero()),
             };
             let (cpu, memory) = (amount(ANNOTATION_CPU)?, amount(ANNOTATION_MEMORY)?);

@@ -427,3 +427,11 @@ impl Persistent {
         Ok(())
     }
 }
+
+/// Validates the annotation that allows unmounted volumes.
+pub fn validate_annotation(key: &str, value: &str) -> Result<(), String> {
+    if key == ALLOW_UNMOUNTED && !matches!(value, "true" | "false") {
+        return Err("expected \"true\" or \"false\"".to_owned());
+    }
+    Ok(())
+}
