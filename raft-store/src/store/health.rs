@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Store;
+use crate::cluster::bootstrap::member_id;
 use crate::cluster::peer::proto;
 use crate::cluster::progress::API_UNREACHABLE;
 use crate::status::{MemberId, VirtualIpReport};
@@ -49,6 +50,11 @@ impl Store {
     /// Names the live members whose API port accepts no connection from this one.
     pub fn report_unreachable_apis(&self, members: Vec<MemberId>) {
         self.0.members.update_own(|own| own.unreachable_apis = members);
+    }
+
+    /// Whether this member was added to a running cluster. Those of a bootstrap or a restore were not.
+    pub fn was_added(&self) -> bool {
+        self.0.id != member_id(&self.0.config.name)
     }
 
     /// Whether this member leads, a quorum answers it, and it serves requests.
