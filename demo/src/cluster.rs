@@ -246,7 +246,7 @@ impl Cluster {
             words.extend(["--image-archives".to_owned(), list.join(",")]);
         }
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).args(&self.node_flags).env("QUORATE_TOKEN", token);
+        command.args(&words[1..]).args(&self.node_flags).env("QUORATE_TOKEN", token).envs(lab::STOP_PODS);
         let process = Process::spawn(&name, &self.lab.dir, command)?;
         Ok(NodeProcess { name, address: address.to_string(), process })
     }

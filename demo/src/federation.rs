@@ -265,7 +265,7 @@ impl Federation {
         let machine = &self.machines[index];
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", machine.namespace.display())).arg(&self.tools.quorate);
-        command.args(&machine.arguments).current_dir(&self.directory);
+        command.args(&machine.arguments).envs(lab::STOP_PODS).current_dir(&self.directory);
         let process = Process::spawn(&machine.name, &self.directory, command)?;
         std::fs::write(self.file(&machine.name, "pid"), format!("{}\n", process.id()))?;
         self.machines[index].process = Some(process);

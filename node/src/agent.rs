@@ -27,7 +27,7 @@ use quorate_reflector::client::typed::keeping_retry_after;
 
 use self::logind::Logind;
 use self::start::start;
-use self::stop::{leave, stop};
+use self::stop::{has_no_pods, leave, stop};
 use crate::config::Config;
 use crate::connection::own_node::OwnNode;
 use crate::containerd::{self, Containerd, ContainerdError};
@@ -160,8 +160,9 @@ pub fn run_agent(
         let scopes = Scopes::new(&config.name);
         let mut held = Held::default();
         let has_containers = !config.is_simulated();
-        let keeps_pods = has_containers && config.pods.outlive_agent;
-        let logind = Box::pin(Logind::start(has_containers && config.pods.follows_logind, &env)).await;
+        let may_keep_pods = has_containers && config.pods.outlive_agent;
+        let stop_requested = config.pods.stop_requested.clone();
+        let logind = Box::pin(Logind::start(has_containers, config.pods.follows_logind, &env)).await;
         let claim = Claim::new(&config, &keeping_retry_after(client), &env).await;
         let paths = Box::pin(paths::serve(&config, claim.gate(), &env, &scopes.node)).await;
         let life = async {
@@ -189,6 +190,13 @@ pub fn run_agent(
         };
 
         let is_machine_stopping = is_announced || Box::pin(logind.is_machine_stopping()).await;
+        // A start that fails on a node without pods leaves nothing behind.
+        let is_unused = match (&ended, &held.machine) {
+            (Err(_), Some(machine)) if may_keep_pods => Box::pin(has_no_pods(machine)).await,
+            _ => false,
+        };
+        let keeps_pods = may_keep_pods && !stop_requested.is_cancelled() && !is_unused;
+
         match &ended {
             Err(AgentError::Part(failure)) if !has_yielded => {
                 tracing::error!(failure, "a part of the node has failed: the agent exits, and pods keep running");
@@ -198,7 +206,7 @@ pub fn run_agent(
                 }
             }
             Ok(()) | Err(_) if keeps_pods && !has_yielded && !is_machine_stopping => {
-                tracing::info!("the agent exits, and pods keep running (--keep-pods)");
+                tracing::info!("the agent exits, and pods keep running; `quorate reset` removes them");
                 leave(&scopes).await;
                 if let Some(paths) = paths {
                     paths.release_unless_used().await;

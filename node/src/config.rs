@@ -13,6 +13,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 
 pub use self::network::{DnsService, NetworkConfig};
 pub use self::runtime_handler::RuntimeHandler;
@@ -149,7 +150,9 @@ pub struct PodConfig {
     pub shutdown_grace: Duration,
     /// Pods and a private containerd outlive the agent, unless the machine shuts down.
     pub outlive_agent: bool,
-    /// Pods stop gracefully when systemd shuts the machine down.
+    /// Cancelled before the agent's scope, this overrides `outlive_agent`.
+    pub stop_requested: CancellationToken,
+    /// The agent delays systemd's shutdown of the machine until its pods have stopped.
     pub follows_logind: bool,
 }
 

@@ -113,7 +113,7 @@ class Cluster:
         for name in self.members:
             self.kill_member(name)
         for machine in self.nodes.values():
-            machine.stop(signal.SIGTERM)
+            machine.stop(signal.SIGINT)
 
         grave = Path(f"destroyed-{uuid.uuid4()}")
         grave.mkdir()

@@ -42,7 +42,7 @@ def main(quorate: str, older: str) -> None:
     eventually("Services get IPv6", lambda: apply("Service", "six", {"ipFamilies": ["IPv6"], "ports": [{"port": 80}]}))
     assert get("node/n2")["spec"]["podCIDRs"] == ["10.244.1.0/24"]
     kubectl("delete", "pod/b")
-    two.stop(signal.SIGTERM)
+    two.stop(signal.SIGINT)
     kubectl("delete", "node/n2")
     two.start()
     assert len(two.pod("b", {"app": "b"}).addresses) == 2

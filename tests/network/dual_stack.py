@@ -203,7 +203,7 @@ def older_node(c: Cluster, three: Machine) -> None:
     reaches(c.client, six, 80, {"a", "b"})
     assert three.addresses[0] not in c.one.run("nft list set ip quorate_vxlan senders")
     kubectl("delete", "pod/old")
-    three.stop(signal.SIGTERM)
+    three.stop(signal.SIGINT)
     kubectl("delete", "node/n3")
 
 
@@ -241,7 +241,7 @@ def main(outside: Host, quorate: str, older: list[str]) -> None:
     for program in older:
         older_node(cluster, Machine(3, program))
     encryption(cluster)
-    one.stop(signal.SIGTERM)
+    one.stop(signal.SIGINT)
     assert "quorate" not in one.run("nft list tables; ip address; ip6tables -S"), "a node that stops leaves nothing"
 
 

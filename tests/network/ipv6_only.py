@@ -125,7 +125,7 @@ def main(outside: Host, quorate: str) -> None:
     policy_and_restart(two, client, a, b, join)
     blocked_tunnel(two)
     for host in [one, two, member]:
-        host.stop(signal.SIGTERM)
+        host.stop(signal.SIGINT)
         left = host.run("nft list tables; ip address; ip -6 route")
         assert "quorate" not in left and "fd00:10:" not in left, f"{host.name} has left something: {left}"
     for other in [[], ["--cluster-cidr=fd00:99::/56", RANGES[1]]]:

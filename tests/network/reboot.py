@@ -32,7 +32,7 @@ printf '%s\\n' "$rules" | {shutil.which("nft")} "$@"
 def power_off(node: Machine) -> None:
     """Pods, rules and routes go, and the API hears nothing of it. The API stays blocked."""
     node.run("nft -f -", stdin="table ip cut {\nchain out { type filter hook output priority 0; tcp dport 6443 drop; }\n}\n")
-    node.stop(signal.SIGTERM)
+    node.stop(signal.SIGINT)
 
     boot = Path(str(uuid.uuid4()))
     boot.write_text(f"{boot}\n")
@@ -115,7 +115,7 @@ def up_follows_its_address(machine: Machine) -> None:
     eventually("the pod reaches the API", lambda: local("exec web -- sh -c 'probe connect kubernetes:443 && echo ok'"))
     assert run("pgrep", "-xf", "probe serve 80 moved") == server
 
-    machine.stop(signal.SIGTERM)
+    machine.stop(signal.SIGINT)
     assert machine.process and machine.process.returncode == 0 and not succeeds("pgrep", "-xf", "probe serve 80 moved")
 
 

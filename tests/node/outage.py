@@ -185,11 +185,10 @@ def eviction_without_api(machine: Machine) -> None:
 
 
 def keep_pods(machine: Machine) -> None:
-    """No request fails through a restart, also with a damaged cache. The file overrides the unit's variable."""
+    """No request fails through a restart, also with a damaged cache. The file overrides the unit's variable, which overrides Ctrl-C."""
     def answers() -> bool:
         return succeeds("curl", "-sf", "--noproxy", "*", "-m", "30", f"{ADDRESS}:30080")
 
-    os.environ["QUORATE_KEEP_PODS"] = "true"
     machine.node()
     pod("web", server("web"))
     apply("Service", "web", spec={"type": "NodePort", "selector": {"app": "web"}, "ports": [{"port": 80, "nodePort": 30080}]})
@@ -206,10 +205,11 @@ def keep_pods(machine: Machine) -> None:
     client.start()
     stop(machine.agent)
     os.environ["NO_PROXY"] = os.environ.get("NO_PROXY", "") + ",changed.example"
+    os.environ["QUORATE_KEEP_PODS"] = "true"
     machine.node()
     containerd = Path(DATA, "node/containerd/pid").read_text()
     assert "changed.example" in Path(f"/proc/{containerd}/environ").read_text()
-    stop(machine.agent)
+    machine.shut_down()
     moved = attempt(machine.quorate, "node", "--config", WORK / "node.yaml", f"--containerd-address={SOCKET}", timeout=60)
     assert "left running in the previous containerd" in moved.stderr
     (CACHE / "pods.v1.json").write_text("[{")
@@ -222,6 +222,7 @@ def keep_pods(machine: Machine) -> None:
 
     stop(machine.agent)
     assert not pid("web") and not CACHE.is_mount()
+    del os.environ["QUORATE_KEEP_PODS"]
     machine.node()
     until("the node port", answers)
     stop(machine.agent)
@@ -266,7 +267,7 @@ def shutdown(machine: Machine) -> None:
     until("four ready pods", lambda: all_are("True"), 0.5)
     before = pods_on("one")
 
-    stop(machine.agent)
+    machine.shut_down()
     await_ready_message("node is shutting down")
     assert all_are("False")
     machine.node()
@@ -275,7 +276,7 @@ def shutdown(machine: Machine) -> None:
 
     machine.start("other", machine.quorate, "node", "--simulated-nodes=1", "--name=other", f"--kubeconfig={WORK}/kubeconfig")
     await_field("node/other-0", READY, "True")
-    stop(machine.agent)
+    machine.shut_down()
     until("the replacements", lambda: len(pods_on("other-0")) == 3, 0.5)
     assert len(pods_on("one") & before) == 2 and field("pod/bare", ".status.phase") == "Running"
 
@@ -286,6 +287,23 @@ def shutdown_without_api(machine: Machine) -> None:
     pod("web", server("web"))
     await_ready("web")
     kill_member(machine)
+    machine.shut_down()
+    assert not pid("web")
+
+
+def shutdown_outside_a_unit(machine: Machine) -> None:
+    """SIGTERM stops the pods of an agent that is no service, if systemd says that the machine is stopping."""
+    systemctl = WORK / "bin/systemctl"
+    systemctl.parent.mkdir()
+    systemctl.write_text("#!/bin/sh\necho stopping; exit 1\n")
+    systemctl.chmod(0o755)
+    Path("/run/systemd/system").mkdir(parents=True)
+    os.environ.pop("INVOCATION_ID", None)
+    os.environ["PATH"] = f"{systemctl.parent}:{os.environ['PATH']}"
+
+    machine.node()
+    pod("web", server("web"))
+    until("the server", lambda: pid("web"))
     stop(machine.agent)
     assert not pid("web")
 
@@ -303,7 +321,7 @@ def shutdown_before_the_list(machine: Machine) -> None:
     health = f"/api/v1/nodes/{field('pod/web', '.spec.nodeName')}/proxy/healthz"
     machine.node(shutdown_grace_period="1m")
     until("the agent's server", lambda: succeeds("kubectl", "get", "--raw", health))
-    stop(machine.agent)
+    machine.shut_down()
     assert (TRACE / "hook").exists()
 
 
@@ -406,7 +424,7 @@ def static_pods(machine: Machine) -> None:
     assert not pid("v1") and field("pod/host-one", "..restartCount") == "0"
 
     kill_member(machine)
-    stop(machine.agent)
+    machine.shut_down()
     assert not pid("v2")
     machine.node(**flags)
     until("the static pod without the API", lambda: pid("v2"))
@@ -440,7 +458,8 @@ def node_settings(machine: Machine) -> None:
 
 
 CASES = {case.__name__: case for case in (without_api, interrupted_start, long_absence, eviction_without_api, keep_pods, slow_import,
-                                          shutdown, shutdown_without_api, shutdown_before_the_list, logind, static_pods, node_settings)}
+                                          shutdown, shutdown_without_api, shutdown_outside_a_unit, shutdown_before_the_list, logind,
+                                          static_pods, node_settings)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

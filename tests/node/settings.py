@@ -6,6 +6,7 @@
 import base64
 import json
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -66,6 +67,11 @@ class Machine(Rig):
         if self.agent:
             self.agent.kill()
             self.agent.wait()
+
+    def shut_down(self) -> None:
+        """Ctrl-C, which stops the pods too."""
+        self.agent.send_signal(signal.SIGINT)
+        assert self.agent.wait(120) == 0
 
     def kube_proxy(self):
         self.start("kube-proxy", os.environ["KUBE_PROXY"], f"--kubeconfig={WORK}/kubeconfig", "--hostname-override=one",
@@ -421,8 +427,7 @@ def own_containerd_2(machine):
 
     sh("kubectl", "delete", "pods", "--all", "--timeout=60s")
     until("the pods' mounts are gone", lambda: not [path for path in mounts() if "/io.containerd." in path])
-    machine.agent.terminate()
-    assert machine.agent.wait(60) == 0
+    machine.shut_down()
     assert not list(SHOWN.iterdir())
 
     machine.node()

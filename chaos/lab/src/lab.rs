@@ -29,6 +29,9 @@ pub const DIRECTORY_PREFIX: &str = "quorate-lab-";
 pub const FABRIC: &str = "fabric0";
 /// What tests show does not depend on how full the disk of the machine is.
 pub const EVICTION_HARD: &str = "memory.available<10Mi";
+/// In a node's environment, this makes SIGTERM stand for its machine's shutdown, after which no pod is left. Unlike the
+/// flag, the variable suits every release.
+pub const STOP_PODS: [(&str, &str); 1] = [("QUORATE_KEEP_PODS", "false")];
 const FABRIC_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x31, 0, 0, 0, 0, 0, 1);
 const ZONES: usize = 3;
 /// For killed processes to leave their cgroups.

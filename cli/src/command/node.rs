@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use futures::FutureExt;
 use quorate_env::{Env, Scope};
+use quorate_node::config::RuntimeChoice;
 use quorate_node::connection::balancer;
 use quorate_node::connection::join::{self, Joining};
 use quorate_node::connection::reverse_tunnel::ReverseTunnel;
 use quorate_operations::upgrade::{self, Role};
+use tokio_util::sync::CancellationToken;
 
 use crate::command;
 use crate::flags::commands::{Node, Part, RuntimeKind};
@@ -34,12 +35,15 @@ pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
         let node = Scope::root("node");
         let (agent, way) = (node.child("agent"), node.child("way"));
         memory::keep_returning(&agent, env.clock.clone());
-        let failure = start(flags, joining, machine, &env, &agent, &way).await?;
+        let (stop_pods, failure) = start(flags, joining, machine, &env, &agent, &way).await?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             error = failure => Err(error),
         };
         shutdown::begin();
+        if shutdown::is_interrupted() && flags.agent.lifecycle.keep_pods.is_none() {
+            stop_pods.cancel();
+        }
         report_unfinished(agent.close(shutdown::node(flags.agent.shutdown_grace_period)).await);
         report_unfinished(way.close(shutdown::CLOSE).await);
         outcome
@@ -74,6 +78,7 @@ fn credentials(data_dir: PathBuf, has_token: bool) -> PathBuf {
     if !has_token && !has_joined(&data_dir) && has_joined(&of_up) { of_up } else { data_dir }
 }
 
+/// Returns the token that makes the agent stop its pods when it exits, and the agent's failure.
 async fn start(
     flags: &Node,
     joining: Joining,
@@ -81,7 +86,7 @@ async fn start(
     env: &Env,
     agent: &Scope,
     way: &Scope,
-) -> anyhow::Result<impl Future<Output = anyhow::Error> + use<>> {
+) -> anyhow::Result<(CancellationToken, impl Future<Output = anyhow::Error> + use<>)> {
     default_paths::create_private_dir(&joining.directory)?;
     let membership = node_agent::join(&joining, env).await?;
     let balancer = balancer::Config {
@@ -103,9 +108,18 @@ async fn start(
     }
     config.server.reverse_tunnel = Some(tunnel);
     config.runtime.on_started = Some(|| shutdown::notify_service_manager("READY=1"));
-    let keeps_pods = node_agent::keeps_pods(&flags.agent);
+    // Supervisors restart a service by SIGTERM. An external containerd keeps its pods anyway.
+    config.pods.outlive_agent =
+        flags.agent.lifecycle.keep_pods.unwrap_or(config.runtime.choice == RuntimeChoice::Private);
+    let keeps_pods = config.pods.outlive_agent || node_agent::keeps_pods(&flags.agent);
     upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);
     let has_new_range = membership.replace_refused_range(config.registration.range_refused.clone(), env);
-    way.spawn_until_cancelled("pod-range", has_new_range.map(|()| shutdown::restart()));
-    Ok(node_agent::start(config, client, env, agent))
+    let stop_pods = config.pods.stop_requested.clone();
+    way.spawn_until_cancelled("pod-range", async move {
+        has_new_range.await;
+        // Their addresses now belong to another node.
+        stop_pods.cancel();
+        shutdown::restart();
+    });
+    Ok((config.pods.stop_requested.clone(), node_agent::start(config, client, env, agent)))
 }

@@ -21,10 +21,10 @@ pub(super) fn node_grace(text: &str) -> Result<Duration, String> {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LifecycleFlags {
     /// Leave pods and the node's own containerd running when the agent stops, unless the machine shuts down.
-    /// At-most-one pods are still killed [default: false].
+    /// At-most-one pods are still killed [default: true for `quorate node`, except on Ctrl-C; false for `quorate up`].
     #[arg(long, help_heading = "Node", env = KEEP_PODS_VARIABLE, hide_env_values = true, value_name = "BOOL")]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
-    keep_pods: Option<bool>,
+    pub keep_pods: Option<bool>,
     /// Run the pods in this directory's YAML and JSON files as static pods, with or without the API.
     #[arg(long, help_heading = "Node", value_name = "DIR")]
     pub pod_manifest_path: Option<PathBuf>,

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 1 signal | SIGTERM or SIGINT, or a part that has failed; a signal from then on ends the process at once | – |
 //! | 2 unready | `/readyz` fails, so that balancers look elsewhere; requests are still answered | `--shutdown-delay-duration` |
-//! | 3 node | in `up` and `node`: pods of a private containerd get `--shutdown-grace-period` with their hooks, critical ones last; then its network goes | `node` |
+//! | 3 node | in `up` and `node`, unless they keep their pods: pods of a private containerd get `--shutdown-grace-period` with their hooks, critical ones last; then its network goes | `node` |
 //! | 4 drain | no new connections; watches end; requests in flight finish | `DRAIN` |
 //! | 5 hand over | scheduler and controllers end, then leadership moves to another member | `HAND_OVER` |
 //! | 6 close | reflectors and every other task end; the store flushes and closes | `CLOSE` |
@@ -41,6 +41,7 @@ static ENDING: OnceLock<Result<watch::Sender<bool>, String>> = OnceLock::new();
 
 static IS_RESTART: AtomicBool = AtomicBool::new(false);
 static IS_SIGNALLED: AtomicBool = AtomicBool::new(false);
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Shuts down as a signal would, but for a restart within this process, of which the service manager is not told.
 pub(crate) fn restart() {
@@ -57,6 +58,11 @@ pub(crate) fn is_restart() -> bool {
 
 pub(crate) fn is_signalled() -> bool {
     IS_SIGNALLED.load(Ordering::SeqCst)
+}
+
+/// Whether SIGINT has arrived, as from Ctrl-C.
+pub(crate) fn is_interrupted() -> bool {
+    IS_INTERRUPTED.load(Ordering::SeqCst)
 }
 
 /// Resolves at the first SIGTERM or SIGINT, or at once if there was one; the next one ends the process, whatever it is doing.
@@ -91,7 +97,7 @@ fn listen() -> anyhow::Result<watch::Sender<bool>> {
             loop {
                 tokio::select! {
                     _ = terminate.recv() => {}
-                    _ = interrupt.recv() => {}
+                    _ = interrupt.recv() => IS_INTERRUPTED.store(true, Ordering::SeqCst),
                 }
                 end_or_tell(&told);
             }

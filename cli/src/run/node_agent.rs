@@ -38,7 +38,7 @@ pub(crate) fn runtime_kind(flags: &NodeFlags) -> RuntimeKind {
     flags.runtime.unwrap_or(default)
 }
 
-/// Whether pods outlive a restart of the agent.
+/// Whether the flags make pods outlive a restart of the agent.
 pub(crate) fn keeps_pods(flags: &NodeFlags) -> bool {
     flags.containerd_address.is_some()
         || (flags.lifecycle.keeps_pods() && runtime_kind(flags) == RuntimeKind::Containerd)

@@ -10,6 +10,7 @@ use quorate_node::config::{
 use quorate_node::connection::join::ClusterNetwork;
 use quorate_node_network::network::{Without, wireguard};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::flags;
 use crate::flags::commands::{NodeFlags, Part, is_without};
@@ -68,6 +69,7 @@ impl Site<'_> {
                 drain_delay: flags.pods.drain_delay(),
                 shutdown_grace: flags.shutdown_grace_period,
                 outlive_agent: flags.lifecycle.keeps_pods(),
+                stop_requested: CancellationToken::new(),
                 // systemd sets this for its services.
                 follows_logind: std::env::var_os("INVOCATION_ID").is_some(),
             },

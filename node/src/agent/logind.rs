@@ -39,8 +39,9 @@ pub(super) struct Logind {
 }
 
 impl Logind {
-    /// Does nothing unless it `is_wanted` and systemd runs the machine.
-    pub(super) async fn start(is_wanted: bool, env: &Env) -> Self {
+    /// Does nothing unless it `is_wanted` and systemd runs the machine. Only an agent that `follows` logind hears of a
+    /// shutdown before its SIGTERM.
+    pub(super) async fn start(is_wanted: bool, follows: bool, env: &Env) -> Self {
         let logind = Self {
             is_enabled: is_wanted && Path::new(BOOTED_BY_SYSTEMD).exists(),
             is_preparing: watch::Sender::new(false),
@@ -49,7 +50,7 @@ impl Logind {
             clock: env.clock.clone(),
         };
 
-        if logind.is_enabled {
+        if logind.is_enabled && follows {
             logind.is_preparing.send_replace(is_preparing(&env.clock).await.unwrap_or(false));
             let task = follow(logind.is_preparing.clone(), logind.release.clone(), env.clone());
             logind.scope.spawn_until_cancelled("follow", task);

@@ -132,7 +132,7 @@ async fn release_disks(machine: &Machine) {
     machine.host.volumes.release_disks(|uid| !observed.get(uid).is_some_and(is_live)).await;
 }
 
-async fn has_no_pods(machine: &Machine) -> bool {
+pub(super) async fn has_no_pods(machine: &Machine) -> bool {
     let look = machine.env.clock.timeout(PART_LIMIT, Box::pin(machine.runtime.observe())).await;
     let ours = |pod: &PodObservation| manager::is_ours(pod, &machine.config.name, true);
     look.is_ok_and(|looked| looked.is_ok_and(|pods| !pods.values().any(ours)))

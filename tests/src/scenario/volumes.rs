@@ -14,7 +14,7 @@ use crate::script::shell::{Stage, play_on};
 use quorate_demo::cluster::{Cluster, Runtime};
 use quorate_demo::scenario::Scenario;
 use quorate_demo::tools::repository;
-use quorate_lab::lab::Lab;
+use quorate_lab::lab::{Lab, STOP_PODS};
 use quorate_lab::process::Process;
 
 /// Scenarios whose name contains this need [`python::clients`], which must be fetched before a lab is entered.
@@ -106,7 +106,7 @@ impl Nodes<'_> {
         let node = &mut self.cluster.nodes[index];
         if !node.process.is_running() {
             let mut command = Command::new("nsenter");
-            command.arg(format!("--net={}", Lab::namespace(index).display())).args(words);
+            command.arg(format!("--net={}", Lab::namespace(index).display())).args(words).envs(STOP_PODS);
             node.process = Process::spawn(&node.name, &self.cluster.lab.dir, command)?;
         }
         Ok(())

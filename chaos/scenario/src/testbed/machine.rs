@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, setns};
 use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_lab::clock::ProcessClock;
-use quorate_lab::lab::Lab;
+use quorate_lab::lab::{Lab, STOP_PODS};
 use quorate_lab::partial::{Injected, PartialFault, Target};
 use quorate_lab::process::{Process, run_words};
 
@@ -82,6 +82,7 @@ impl Machine {
         command.arg(format!("--net={}", self.namespace.display())).arg(&*self.binary.lock()).args(arguments);
         command
             .envs(self.clock.iter().flat_map(ProcessClock::environment))
+            .envs(STOP_PODS)
             .envs(token.map(|token| ("QUORATE_TOKEN", token)));
         // Ctrl-C is for this program, which then removes the machines.
         command.process_group(0);
