@@ -12,6 +12,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Taint;
+use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -136,8 +137,8 @@ pub struct ImageConfig {
 /// Which pods a node runs, and what becomes of them when they, the agent or the machine stop.
 #[derive(Clone, Debug, Default)]
 pub struct PodConfig {
-    /// The directory of static pods. A simulated node has none.
-    pub manifest_path: Option<PathBuf>,
+    /// A simulated node has none.
+    pub static_pods: Option<StaticPodConfig>,
     /// Namespaced sysctls that pods may set beside the safe ones: names, or prefixes that end in `*`.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// Serve `/var/lib/kubelet`, `/var/log/pods` and `/var/log/containers`, unless another node or a kubelet does. A simulated
@@ -154,6 +155,16 @@ pub struct PodConfig {
     pub stop_requested: CancellationToken,
     /// The agent delays systemd's shutdown of the machine until its pods have stopped.
     pub follows_logind: bool,
+}
+
+/// The caller supplies the functions, since the node knows nothing of the API server's rules.
+#[derive(Clone, Debug)]
+pub struct StaticPodConfig {
+    pub directory: PathBuf,
+    /// The objects in a file, as kubectl reads them.
+    pub read: fn(&[u8]) -> Result<Vec<Value>, String>,
+    /// Applies the API's defaults and validation to a Pod.
+    pub admit: fn(Value) -> Result<Value, String>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -5,7 +5,7 @@
 //! looks the same as a deliberate removal.
 
 mod apply;
-mod documents;
+pub mod documents;
 mod record;
 mod scan;
 

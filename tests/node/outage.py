@@ -399,6 +399,8 @@ def static_pods(machine: Machine) -> None:
     MANIFESTS.mkdir()
     write_manifest("host", "v1", hostNetwork=True)
     write_manifest("inner", "inner")
+    inner = MANIFESTS / "inner.yaml"
+    inner.write_text(f"---\n# As PowerShell saves a chart's output.\n---\n{inner.read_text()}", encoding="utf-16")
     machine.node(**flags)
     pod("ordinary", server("ordinary"))
     await_ready("host-one", "inner-one", "ordinary")
@@ -412,6 +414,8 @@ def static_pods(machine: Machine) -> None:
     (MANIFESTS / "copy.yaml").unlink()
     (MANIFESTS / "host.yaml").write_text("spec: [")
     await_event("node/one", "host.yaml is not applied")
+    write_manifest("host", "invalid", dnsPolicy="None")
+    await_event("node/one", "spec.dnsConfig: Required value")
     machine.node(**flags)
     (MANIFESTS / "inner.yaml").unlink()
     until("the removed pod's end", lambda: not pid("inner") and not field("pod/inner-one", ".metadata.uid"), 0.5)
@@ -423,6 +427,9 @@ def static_pods(machine: Machine) -> None:
     await_ready("host-one")
     assert not pid("v1") and field("pod/host-one", "..restartCount") == "0"
 
+    # After a shutdown, only the node's copy has the last good version.
+    write_manifest("host", "invalid", restartPolicy="always")
+    await_event("node/one", "spec.restartPolicy: Unsupported value")
     kill_member(machine)
     machine.shut_down()
     assert not pid("v2")

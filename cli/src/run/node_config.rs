@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use quorate_node::config::{
     Config, DnsService, ImageConfig, NetworkConfig, PodConfig, RegistrationConfig, RuntimeChoice, RuntimeConfig,
-    ServerConfig,
+    ServerConfig, StaticPodConfig,
 };
 use quorate_node::connection::join::ClusterNetwork;
 use quorate_node_network::network::{Without, wireguard};
@@ -63,7 +63,11 @@ impl Site<'_> {
                 credential_providers: flags.fleet.credential_providers()?,
             },
             pods: PodConfig {
-                manifest_path: flags.lifecycle.pod_manifest_path.clone(),
+                static_pods: flags.lifecycle.pod_manifest_path.clone().map(|directory| StaticPodConfig {
+                    directory,
+                    read: quorate_operations::manifests::documents::objects,
+                    admit: quorate_apiserver_registry::core::pod::static_pod::admit,
+                }),
                 allowed_unsafe_sysctls: flags.lifecycle.allowed_unsafe_sysctls.clone(),
                 kubelet_paths: flags.paths.serves_kubelet_paths(),
                 drain_delay: flags.pods.drain_delay(),

@@ -1,6 +1,5 @@
 //! Starts eviction, the pods' workers and the node's server.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -48,7 +47,6 @@ pub(super) async fn start_pods(
 pub(super) struct LocalPods {
     cached: Vec<Arc<Pod>>,
     copies: Arc<Copies>,
-    manifest_path: Option<PathBuf>,
     /// Whether there is anything to run without the API.
     pub can_start_offline: bool,
 }
@@ -58,22 +56,21 @@ impl LocalPods {
     pub(super) async fn load(config: &Config, objects: &mut Objects, events: &Recorder, env: &Env) -> Self {
         let root = &config.root_dir;
         let cached = Snapshot::load(root, &config.name, events).await;
-        let manifest_path = config.pods.manifest_path.clone();
 
         // The first start takes over what a kubelet has left in the Node, and so needs the API.
         let is_first_start = matches!(Footprint::load(root).await, Ok(None));
-        let can_start_offline = !is_first_start && (manifest_path.is_some() || !cached.pods.is_empty());
+        let can_start_offline = !is_first_start && (config.pods.static_pods.is_some() || !cached.pods.is_empty());
 
         let copies = Arc::new(Copies::new(cached.objects, env.clock.clone()));
         *objects = objects.with_cache(copies.clone(), cached.services);
-        Self { cached: cached.pods, copies, manifest_path, can_start_offline }
+        Self { cached: cached.pods, copies, can_start_offline }
     }
 
     /// Hands the pods to `shared`, and keeps the cache from now on.
     pub(super) async fn start(self, runner: &PodRunner, shared: &Arc<Shared>, node: OwnNode, scope: &Scope) {
         let pods = self.cached;
-        if let Some(directory) = &self.manifest_path {
-            static_pods::start(directory, &pods, runner, shared, scope).await;
+        if let Some(config) = &runner.config.pods.static_pods {
+            static_pods::start(config, &pods, runner, shared, scope).await;
         } else {
             static_pods::saved::discard(&runner.config.root_dir).await;
         }

@@ -99,7 +99,7 @@ impl Config {
             },
             mtu: network.mtu,
             sandboxes,
-            has_static_pods: self.pods.manifest_path.is_some(),
+            has_static_pods: self.pods.static_pods.is_some(),
             localhost_node_ports: network.localhost_node_ports,
             detect_address: network.detect_address,
             faults,
@@ -110,7 +110,7 @@ impl Config {
         Removal {
             state_dir: self.network_dir(),
             ipv4_dns: self.served_ipv4_dns(),
-            keeps_cache: self.pods.manifest_path.is_some(),
+            keeps_cache: self.pods.static_pods.is_some(),
         }
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 const APPLIED_FIRST: [&str; 2] = ["Namespace", "CustomResourceDefinition"];
 
 /// The objects in the order of applying. One bad document fails the whole file.
-pub(super) fn objects(bytes: &[u8]) -> Result<Vec<Value>, String> {
+pub fn objects(bytes: &[u8]) -> Result<Vec<Value>, String> {
     let content = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
     let mut objects = Vec::new();
     // A broken document need not show its own kind.

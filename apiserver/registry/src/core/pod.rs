@@ -5,6 +5,7 @@ mod ephemeral;
 mod label_keys;
 mod resize;
 mod row;
+pub mod static_pod;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -11,8 +11,8 @@ use super::{Files, read_directory};
 
 pub(crate) const DIRECTORY: &str = "static-pods";
 
-/// By file name. `None` keeps the copy of a file that is broken.
-pub(super) type Manifests = BTreeMap<String, Option<String>>;
+/// By file name. `None` keeps the copy of a file that is refused.
+pub(super) type Manifests = BTreeMap<String, Option<Vec<u8>>>;
 
 pub(super) async fn load(root: &Path) -> io::Result<Files> {
     let directory = root.join(DIRECTORY);
@@ -32,11 +32,11 @@ pub(super) async fn store(root: &Path, manifests: Manifests) -> io::Result<()> {
             durable::remove(&directory.join(file))?;
         }
 
-        for (file, text) in manifests {
+        for (file, content) in manifests {
             let copy = saved.get(&file).and_then(|copy| copy.as_ref().ok());
-            if let Some(text) = text.filter(|text| copy != Some(text)) {
+            if let Some(content) = content.filter(|content| copy != Some(content)) {
                 durable::create_dir_all(&directory, Access::Private)?;
-                durable::write(&directory.join(file), text.as_bytes(), Access::Private)?;
+                durable::write(&directory.join(file), &content, Access::Private)?;
             }
         }
         Ok(())
