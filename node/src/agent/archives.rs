@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_env::{Clock, Scope};
+use quorate_env::{Clock, Scope, blocking};
 use quorate_node_network::events::{Level, Recorder, node_reference};
 
 use crate::config::Config;
-use crate::containerd::ContainerdError;
+use crate::containerd::{ContainerdError, PAUSE_IMAGE, archive_image_names};
 
 /// Large archives take minutes, and running pods would lose their endpoints with the node's Lease.
 const WAIT_WITH_PODS: Duration = Duration::from_secs(5);
@@ -44,4 +44,13 @@ impl Importer<'_> {
         });
         Ok(())
     }
+}
+
+/// The names of the images that the agent imports, as far as their archives can be read.
+pub(super) async fn image_names(config: &Config) -> Vec<String> {
+    let mut names = vec![PAUSE_IMAGE.to_owned()];
+    for archive in config.images.archives.clone() {
+        names.extend(blocking(move || archive_image_names(&archive)).await.unwrap_or_default());
+    }
+    names
 }

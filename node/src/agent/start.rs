@@ -23,7 +23,7 @@ use super::{AgentError, Held, Machine, Scopes, take_network};
 use crate::config::{Config, RuntimeChoice};
 use crate::connection::own_node::OwnNode;
 use crate::containerd::{self, Containerd, import_archives};
-use crate::containers::images::{Images, Verifier};
+use crate::containers::images::{Images, RECORDS_FILE, Verifier};
 use crate::containers::logs;
 use crate::fencing::{self, Enforcement};
 use crate::footprint::Footprint;
@@ -197,7 +197,10 @@ async fn restore_devices(config: &Config, client: &kube::Client, events: &Record
 
 async fn with_credentials(images: Images, config: &Config, runtime: &Runtime, env: &Env, scopes: &Scopes) -> Images {
     let (policy, clock) = (config.images.verification.clone(), env.clock.clone());
-    let verifier = Verifier::start(policy, runtime.clone(), &config.root_dir, clock, &scopes.pods);
+    // A simulated runtime's images do not outlive the process.
+    let file = (!runtime.is_simulated()).then(|| config.root_dir.join(RECORDS_FILE));
+    let archived = super::archives::image_names(config).await;
+    let verifier = Verifier::start(policy, runtime.clone(), file, &archived, clock, &scopes.pods);
     images
         .with_credential_files(credential_files(config))
         .with_providers(&config.images.credential_providers)

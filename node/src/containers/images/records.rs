@@ -14,7 +14,6 @@ use crate::runtime::Image;
 const SECRETS_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Records {
     images: BTreeMap<String, Record>,
     /// The repositories of pulls with a secret whose outcome is not recorded, by a number.
@@ -22,7 +21,6 @@ pub(super) struct Records {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 struct Record {
     /// It came to the node by a pod's secret. Pulling an image that is already there never takes it from other pods.
     private: bool,
@@ -30,7 +28,7 @@ struct Record {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(rename_all = "camelCase")]
 struct Access {
     /// It was pulled without credentials, or with the node's.
     all_pods: bool,
@@ -46,6 +44,12 @@ pub(super) struct SecretId {
 }
 
 impl Records {
+    /// In place of lost records: any of these images may have come by a secret.
+    pub(super) fn closing(images: impl IntoIterator<Item = Image>) -> Self {
+        let closed = |image: Image| (image.id, Record { private: true, ..Record::default() });
+        Self { images: images.into_iter().map(closed).collect(), ..Self::default() }
+    }
+
     fn is_being_pulled(&self, image: &Image) -> bool {
         let mut names = image.tags.iter().chain(&image.digests);
         !self.pulls.is_empty() && names.any(|name| self.pulls.values().any(|pulled| *pulled == repository(name)))

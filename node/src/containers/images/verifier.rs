@@ -20,6 +20,8 @@ pub(crate) const RECORDS_FILE: &str = "image-pulls.json";
 const PRUNE_PERIOD: Duration = Duration::from_mins(5);
 /// For the runtime to notice that a pull was cancelled, or to finish it.
 const CANCEL_DELAY: Duration = Duration::from_secs(2);
+/// How often a runtime that does not list its images is asked again, after the records were lost.
+const LIST_RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RecordError {
@@ -33,11 +35,11 @@ pub(super) enum RecordError {
 pub(crate) struct Verifier {
     policy: VerificationPolicy,
     runtime: Runtime,
-    /// A simulated runtime's images do not outlive the process either.
     file: Option<PathBuf>,
     records: Mutex<Records>,
-    /// What the file holds. Locked by the thread that writes, so that a cancelled caller cannot reorder two writes.
-    saved: Mutex<Records>,
+    /// What the file holds, unless it is damaged. Locked by the thread that writes, so that a cancelled caller cannot
+    /// reorder two writes.
+    saved: Mutex<Option<Records>>,
     /// Held from a listing of the images until the records are changed by it, and by each change that it could miss.
     listing: tokio::sync::Mutex<()>,
     /// Pulls that were cancelled, or cut off by the agent's exit.
@@ -61,24 +63,31 @@ impl Drop for Pull<'_> {
 }
 
 impl Verifier {
+    /// Without a `file`, the records last as long as the process. `archived` names the images that stay open to all pods if
+    /// the file is damaged.
     pub(crate) async fn start(
         policy: VerificationPolicy,
         runtime: Runtime,
-        directory: &Path,
+        file: Option<PathBuf>,
+        archived: &[String],
         clock: Clock,
         scope: &Scope,
     ) -> Arc<Self> {
-        let file = (!runtime.is_simulated()).then(|| directory.join(RECORDS_FILE));
-        let records = match file.clone() {
+        let saved = match file.clone() {
             Some(file) => blocking(move || load(&file)).await,
-            None => Records::default(),
+            None => Some(Records::default()),
         };
+        let records = match saved.clone() {
+            Some(records) => records,
+            None => replace_lost(&runtime, archived, &clock).await,
+        };
+
         let verifier = Arc::new(Self {
             policy,
             runtime,
             file,
             abandoned: Mutex::new(records.pulls().into_iter().collect()),
-            saved: Mutex::new(records.clone()),
+            saved: Mutex::new(saved),
             records: Mutex::new(records),
             listing: tokio::sync::Mutex::default(),
             has_abandoned: Notify::new(),
@@ -170,9 +179,9 @@ impl Verifier {
         blocking(move || {
             let mut saved = this.saved.lock();
             let records = this.records.lock().clone();
-            if records != *saved {
+            if saved.as_ref() != Some(&records) {
                 store(&file, &records)?;
-                *saved = records;
+                *saved = Some(records);
             }
             Ok(())
         })
@@ -180,21 +189,39 @@ impl Verifier {
     }
 }
 
-/// Without the file, every image counts as preloaded: a node of an earlier version has none.
-fn load(file: &Path) -> Records {
+/// `None` if the file cannot be read. Without the file, every image counts as preloaded: a new node has none.
+fn load(file: &Path) -> Option<Records> {
     match std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-        Ok(records) => records,
-        Err(error) if error.kind() == ErrorKind::NotFound => Records::default(),
+        Ok(records) => Some(records),
+        Err(error) if error.kind() == ErrorKind::NotFound => Some(Records::default()),
         Err(error) => {
             tracing::error!(
                 file = %file.display(),
                 %error,
-                "cannot read the records of image pulls, so the images on this node count as preloaded; \
-                 remove the private ones, or use the verification policy AlwaysVerify"
+                "cannot read the records of image pulls; new pods must pull the node's images again, except those of \
+                 --image-archives"
             );
-            Records::default()
+            None
         }
     }
+}
+
+/// Waits for the runtime, without which no pod starts either.
+async fn replace_lost(runtime: &Runtime, archived: &[String], clock: &Clock) -> Records {
+    let mut images = loop {
+        match runtime.images().await {
+            Ok(images) => break images,
+            Err(error) => tracing::debug!(%error, "the runtime does not list its images; retrying"),
+        }
+        clock.sleep(LIST_RETRY).await;
+    };
+
+    for name in archived {
+        if let Ok(Some(open)) = runtime.image_status(name).await {
+            images.retain(|image| image.id != open.id);
+        }
+    }
+    Records::closing(images)
 }
 
 fn store(file: &Path, records: &Records) -> std::io::Result<()> {
@@ -211,7 +238,7 @@ mod tests {
         let (env, scope) = (quorate_env::Env::real(), Scope::root("test"));
         let runtime = Runtime::Simulated(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
         let policy = VerificationPolicy::default();
-        let verifier = Verifier::start(policy, runtime.clone(), Path::new(""), env.clock.clone(), &scope).await;
+        let verifier = Verifier::start(policy, runtime.clone(), None, &[], env.clock.clone(), &scope).await;
         let arrive = async |name: &str| {
             runtime.pull(name, None).await.unwrap();
             runtime.image_status(name).await.unwrap().unwrap()
@@ -224,13 +251,42 @@ mod tests {
         assert_eq!([&pulled, &imported].map(|image| verifier.is_open(&image.id, image)), [false, true]);
     }
 
+    #[tokio::test]
+    async fn damaged_records_close_all_images_but_the_archived_also_after_a_restart() {
+        let (env, directory) = (quorate_env::Env::real(), tempfile::tempdir().unwrap());
+        let runtime = Runtime::Simulated(SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap()));
+        let names = ["r.example/private:1", "r.example/archived:1"].map(str::to_owned);
+        let mut images = Vec::new();
+        for name in &names {
+            runtime.pull(name, None).await.unwrap();
+            images.push(runtime.image_status(name).await.unwrap().unwrap());
+        }
+
+        for (number, damage) in ["", r#"{"images":{"i":{"pri"#, r#"{"imagez":{},"pulls":{}}"#].into_iter().enumerate() {
+            let file = directory.path().join(number.to_string());
+            std::fs::write(&file, damage).unwrap();
+
+            for _start in 0..2 {
+                let (policy, scope) = (VerificationPolicy::default(), Scope::root("test"));
+                let path = Some(file.clone());
+                let verifier =
+                    Verifier::start(policy, runtime.clone(), path, &names[1..], env.clock.clone(), &scope).await;
+                assert_eq!([0, 1].map(|at| verifier.is_open(&names[at], &images[at])), [false, true], "{damage}");
+
+                verifier.save().await.unwrap();
+                assert!(load(&file).is_some());
+                scope.cancel();
+            }
+        }
+    }
+
     #[test]
     fn records_survive_a_restart() {
         let (directory, mut records) = (tempfile::tempdir().unwrap(), Records::default());
         let file = directory.path().join(RECORDS_FILE);
-        assert_eq!(load(&file), records);
+        assert_eq!(load(&file), Some(Records::default()));
         records.begin("r.example/a:1", &[]);
         store(&file, &records).unwrap();
-        assert_eq!(load(&file), records);
+        assert_eq!(load(&file), Some(records));
     }
 }
