@@ -54,11 +54,12 @@ impl Limits {
         for (kind, container) in containers(pod) {
             all.extend(limit(&container).map(|limit| (kind, container.name.clone(), limit)));
         }
-        let mains = all.iter().filter(|(kind, _, _)| *kind == ContainerKind::Main);
+        // As upstream: what an init container has left counts towards the pod's limit alone.
+        let lasting = all.iter().filter(|(kind, _, _)| matches!(kind, ContainerKind::Main | ContainerKind::Sidecar));
         let limits = Self {
             volumes,
             pod: of_pod(&all),
-            containers: mains.map(|(_, name, limit)| (name.clone(), limit.clone())).collect(),
+            containers: lasting.map(|(_, name, limit)| (name.clone(), limit.clone())).collect(),
         };
         (!limits.volumes.is_empty() || limits.pod.is_some()).then_some(limits)
     }
@@ -167,6 +168,18 @@ mod tests {
         assert_eq!(told(&[("free", 4)], &[]).as_deref(), Some(of_pod));
         let of_container = "Container b exceeded its local ephemeral storage limit \"1Mi\". ";
         assert_eq!(told(&[], &[("b", 2)]).as_deref(), Some(of_container));
+    }
+
+    #[test]
+    fn a_sidecar_is_held_to_its_own_limit() {
+        let mut sidecar = limited("s", "5Mi");
+        sidecar["restartPolicy"] = json!("Always");
+        let limits =
+            Limits::of(&pod(json!({"initContainers": [sidecar], "containers": [limited("c", "500Mi")]}))).unwrap();
+        let exceeded = |size| limits.exceeded(&Usage { containers: sizes(&[("s", size)]), ..Usage::default() });
+
+        assert_eq!(exceeded(5), None);
+        assert_eq!(exceeded(6).as_deref(), Some("Container s exceeded its local ephemeral storage limit \"5Mi\". "));
     }
 
     #[test]
