@@ -408,6 +408,8 @@ disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.snapshot
   stream_server_address = "127.0.0.1"
   max_container_log_line_size = 16384
   enable_cdi = true
+  # Otherwise containerd drops the labels that pods ask for. It has no effect on a machine without SELinux.
+  enable_selinux = true
 
   [plugins."io.containerd.grpc.v1.cri".containerd]
     snapshotter = "{snapshotter}"

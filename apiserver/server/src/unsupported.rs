@@ -5,7 +5,6 @@ use quorate_apiserver_registry::display::{items, text_at};
 use quorate_apiserver_registry::kinds;
 use serde_json::Value;
 
-const NO_SELINUX: &str = "Quorate's nodes do not apply SELinux labels";
 const NO_PLUGIN: &str = "Quorate's nodes have no in-tree plugin for it; use a CSI driver";
 const REFUSED: &str = "Quorate's nodes refuse pods that ask for it";
 const BANDWIDTH: [&str; 2] = ["kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth"];
@@ -54,11 +53,6 @@ fn in_tree(volume: &Value) -> Option<&'static str> {
 }
 
 fn of_pod(spec: &Value, place: &str) -> Vec<String> {
-    // Many charts set `seLinuxOptions: {}`, which asks for nothing.
-    let sets_selinux = |owner: &Value| {
-        owner["securityContext"]["seLinuxOptions"].as_object().is_some_and(|options| !options.is_empty())
-    };
-    let in_any = |list: &str| items(spec.get(list)).iter().any(sets_selinux);
     let volumes = items(spec.get("volumes"));
     let of_containers = |list: &'static str| {
         ["initContainers", "containers"]
@@ -66,19 +60,11 @@ fn of_pod(spec: &Value, place: &str) -> Vec<String> {
             .flat_map(|own| items(spec.get(own)))
             .flat_map(move |own| items(own.get(list)))
     };
-    let uses = [
-        (
-            of_containers("volumeMounts").any(|own| own["recursiveReadOnly"] == "Enabled"),
-            "containers[*].volumeMounts[*].recursiveReadOnly",
-            REFUSED,
-        ),
-        (sets_selinux(spec), "securityContext.seLinuxOptions", NO_SELINUX),
-        (in_any("initContainers"), "initContainers[*].securityContext.seLinuxOptions", NO_SELINUX),
-        (in_any("containers"), "containers[*].securityContext.seLinuxOptions", NO_SELINUX),
-    ];
-    let used = uses.into_iter().filter(|(is_used, _, _)| *is_used).map(|(_, field, why)| (field.to_owned(), why));
+    let is_recursive = of_containers("volumeMounts").any(|own| own["recursiveReadOnly"] == "Enabled");
+    let used = is_recursive.then(|| ("containers[*].volumeMounts[*].recursiveReadOnly".to_owned(), REFUSED));
     let sources = volumes.iter().find_map(in_tree).map(|source| (format!("volumes[*].{source}"), NO_PLUGIN));
-    used.chain(sources)
+    used.into_iter()
+        .chain(sources)
         .map(|(field, why)| format!("{}.{field}: not acted on: {why}", place.replace('/', ".")))
         .collect()
 }

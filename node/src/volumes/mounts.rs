@@ -154,8 +154,9 @@ impl Volumes {
                 || place.is_some_and(|(_, read_only)| read_only)
                 || content::is_content(volume)
                 || volume.image.is_some(),
-            // Only what the agent has made for this pod alone.
-            selinux_relabel: content::is_content(volume) || volume.empty_dir.is_some(),
+            selinux_relabel: content::is_content(volume)
+                || volume.empty_dir.is_some()
+                || self.persistent.as_ref().is_some_and(|own| own.is_relabeled(&PodKey::of(pod).uid, &volume.name)),
             ..Default::default()
         };
         out.set_propagation(match mount.mount_propagation.as_deref() {

@@ -255,6 +255,12 @@ impl Persistent {
         record.filter(|own| own.is_ready && !own.is_released).map(|own| (own.path, own.read_only))
     }
 
+    /// Whether the runtime gives it the pod's SELinux label. An administrator's directories and exports keep theirs.
+    pub(super) fn is_relabeled(&self, uid: &str, volume: &str) -> bool {
+        let record = self.record(&(uid.to_owned(), volume.to_owned()));
+        record.is_some_and(|own| own.built_in.is_some() || (own.csi.is_some() && !own.read_only))
+    }
+
     /// The kubelet's name for what mounts the volume, once that is known.
     pub(super) fn plugin(&self, uid: &str, volume: &str) -> Option<String> {
         let record = self.record(&(uid.to_owned(), volume.to_owned()))?;

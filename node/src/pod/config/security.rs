@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
-    AppArmorProfile, Container as ContainerSpec, Pod, PodSecurityContext, SeccompProfile,
+    AppArmorProfile, Container as ContainerSpec, Pod, PodSecurityContext, SELinuxOptions, SeccompProfile,
 };
 
 use crate::pod_spec::expansion::TooLong;
 use crate::pod_spec::host_network;
 use crate::proto::{
     Capability, Int64Value, LinuxContainerSecurityContext, LinuxSandboxSecurityContext, NamespaceMode, NamespaceOption,
-    SecurityProfile, SupplementalGroupsPolicy, UserNamespace, security_profile::ProfileType,
+    SeLinuxOption, SecurityProfile, SupplementalGroupsPolicy, UserNamespace, security_profile::ProfileType,
 };
 use crate::runtime::Image;
 
@@ -95,6 +95,7 @@ pub(super) fn sandbox(pod: &Pod, users: Option<UserNamespace>) -> Result<LinuxSa
         supplemental_groups: groups(&context),
         supplemental_groups_policy: groups_policy(pod),
         privileged,
+        selinux_options: context.se_linux_options.as_ref().map(selinux),
         seccomp: Some(profile(Some(ProfileType::RuntimeDefault), None)),
         ..Default::default()
     })
@@ -114,6 +115,15 @@ fn profile(kind: Option<ProfileType>, reference: Option<String>) -> SecurityProf
     let mut profile = SecurityProfile { localhost_ref: reference.unwrap_or_default(), ..Default::default() };
     profile.set_profile_type(kind.unwrap_or(ProfileType::Unconfined));
     profile
+}
+
+fn selinux(options: &SELinuxOptions) -> SeLinuxOption {
+    SeLinuxOption {
+        user: options.user.clone().unwrap_or_default(),
+        role: options.role.clone().unwrap_or_default(),
+        r#type: options.type_.clone().unwrap_or_default(),
+        level: options.level.clone().unwrap_or_default(),
+    }
 }
 
 /// Where none is asked for the runtime chooses.
@@ -182,7 +192,7 @@ pub(super) fn container(
             seccomp(own.seccomp_profile.as_ref(), of_pod.seccomp_profile.as_ref(), profiles)
         }),
         apparmor: apparmor(own.app_armor_profile.as_ref(), of_pod.app_armor_profile.as_ref()),
-        ..Default::default()
+        selinux_options: own.se_linux_options.as_ref().or(of_pod.se_linux_options.as_ref()).map(selinux),
     })
 }
 
@@ -223,6 +233,25 @@ mod tests {
         for uid in [1 << 32, -(1 << 32)] {
             assert!(matches!(of(uid), Err(ConfigError::InvalidUser { .. })), "{uid}");
         }
+    }
+
+    #[test]
+    fn a_containers_selinux_options_replace_the_pods() {
+        let pod: Pod = from_value(json!({"spec": {
+            "securityContext": {"seLinuxOptions": {"user": "u", "role": "r", "type": "t", "level": "s0:c1"}},
+            "containers": [{"name": "a"}, {"name": "b", "securityContext": {"seLinuxOptions": {"type": "spc_t"}}}],
+        }}))
+        .unwrap();
+        let label =
+            |options: Option<SeLinuxOption>| options.map(|it| [it.user, it.role, it.r#type, it.level].join(":"));
+        let of_container = |index: usize| {
+            let spec = &crate::pod_spec::spec(&pod).containers[index];
+            label(container(&pod, spec, &Image::default(), Path::new("/")).unwrap().selinux_options)
+        };
+
+        assert_eq!(label(sandbox(&pod, None).unwrap().selinux_options).unwrap(), "u:r:t:s0:c1");
+        assert_eq!([0, 1].map(|index| of_container(index).unwrap()), ["u:r:t:s0:c1", "::spc_t:"]);
+        assert_eq!(sandbox(&Pod::default(), None).unwrap().selinux_options, None);
     }
 
     #[test]
