@@ -327,7 +327,13 @@ fn watch_paths(
     scope.spawn_lasting_until_cancelled("path-check", check);
     let announcement = path_check::announce_ipv6(node.clone(), api, paths.clone(), clock.clone());
     scope.spawn_lasting_until_cancelled("ipv6-annotation", announcement);
-    let firewall = host_firewall::keep_open(config.own_dns(), config.state_dir.clone(), paths, clock.clone());
+    let firewall = host_firewall::keep_open(
+        config.own_dns(),
+        config.state_dir.clone(),
+        paths,
+        config.faults.clone(),
+        clock.clone(),
+    );
     scope.spawn_lasting_until_cancelled("host-firewall", firewall);
 }
 

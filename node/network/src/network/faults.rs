@@ -10,6 +10,7 @@ use tokio::sync::watch;
 pub enum Subject {
     Address,
     Forwarding,
+    Firewalld,
     Rules,
     WireGuard,
 }

@@ -3,8 +3,11 @@
 //! Pods' interfaces get a zone of their own, and two policies forward from and to it. Of the machine's own ports, pods reach only
 //! DNS and the endpoints of Services.
 
+mod reload;
+
 use std::path::{Path, PathBuf};
 
+use futures::FutureExt;
 use quorate_env::durable::{self, Access};
 use quorate_env::{Clock, blocking};
 
@@ -32,29 +35,38 @@ pub async fn is_running() -> bool {
     has_chain(TABLE, "filter_FORWARD").await == Some(true)
 }
 
-/// Does nothing unless firewalld runs without the zone.
-pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<()> {
+/// Does nothing unless firewalld runs without the zone. Returns what the administrator must do first, if anything.
+pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<Option<String>> {
     let marker = state_dir.join(MARKER);
     if !is_running().await
         || (tokio::fs::read_to_string(&marker).await.is_ok_and(|content| content == ACTIVE)
             && Path::new(FILES[0].0).exists()
             && has_chain(TABLE, "filter_IN_quorate").await == Some(true))
     {
-        return Ok(());
+        return Ok(None);
     }
     for (path, content) in FILES {
         tokio::fs::create_dir_all(Path::new(path).parent().unwrap_or(Path::new("/"))).await?;
         write(path.into(), format!("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n{content}\n")).await?;
     }
     write(marker.clone(), String::new()).await?;
-    // A reload drops what an administrator has not made permanent, so it is used only if firewalld does not know the zone.
+    // firewalld learns of a new zone only by a reload.
     match run(clock, "firewall-cmd", "--zone=quorate --add-interface=qpod+").await {
-        Err(error) if error.kind() != std::io::ErrorKind::TimedOut => run(clock, "firewall-cmd", "--reload").await?,
-        outcome => outcome?,
-    };
+        Err(error) if error.kind() != std::io::ErrorKind::TimedOut => {
+            let command = |arguments: String| async move { run(clock, "firewall-cmd", &arguments).await }.boxed();
+            if let Some(setting) = reload::unless_it_changes_rules(command).await? {
+                return Ok(Some(format!(
+                    "firewalld needs a reload to let pod traffic through, but its runtime and permanent rules differ \
+                     ({setting}); run `firewall-cmd --runtime-to-permanent` to keep the runtime rules, or `firewall-cmd \
+                     --reload` to drop them"
+                )));
+            }
+        }
+        outcome => drop(outcome?),
+    }
     write(marker, ACTIVE.into()).await?;
     tracing::info!("firewalld is running; added the zone quorate and two policies for pod traffic");
-    Ok(())
+    Ok(None)
 }
 
 /// Without its interfaces the zone has no effect, and firewalld forgets it at its next reload.
@@ -74,7 +86,11 @@ pub(super) async fn remove(state_dir: &Path, clock: &Clock) {
     remove_file(&marker).await;
 }
 
+/// Leaves an unchanged file alone, since firewalld reads its permanent configuration again at each write.
 async fn write(path: PathBuf, content: String) -> std::io::Result<()> {
+    if tokio::fs::read_to_string(&path).await.is_ok_and(|present| present == content) {
+        return Ok(());
+    }
     blocking(move || durable::write(&path, content.as_bytes(), Access::Default)).await
 }
 

@@ -13,6 +13,7 @@ use quorate_env::Clock;
 use tokio::process::Command;
 use tokio::sync::watch;
 
+use super::faults::{Faults, Subject};
 use super::firewalld;
 use super::path_check::Targets;
 use crate::proxy::family::Family;
@@ -93,12 +94,15 @@ pub(super) async fn keep_open(
     own_dns: Option<IpAddr>,
     state_dir: PathBuf,
     paths: watch::Receiver<Targets>,
+    faults: Faults,
     clock: Clock,
 ) {
     let [ipv4, ipv6] = Family::BOTH.map(|family| exceptions(own_dns.filter(|dns| family.has(*dns))));
     let mut is_failing = false;
     loop {
-        let mut outcome = add_missing(&clock, Family::V4, &ipv4).await.and(firewalld::open(&state_dir, &clock).await);
+        let added = add_missing(&clock, Family::V4, &ipv4).await;
+        let opened = firewalld::open(&state_dir, &clock).await;
+        let mut outcome = added.and(opened.map(|conflict| faults.set(Subject::Firewalld, conflict)));
         let has_ipv6 = paths.borrow().ipv6_source.is_some();
         if has_ipv6 {
             outcome = outcome.and(add_missing(&clock, Family::V6, &ipv6).await);
