@@ -6,6 +6,7 @@
 //! During an upgrade, members and nodes of different releases exchange these names and bodies, and objects store them.
 //! None of them can change its spelling, and tests that pin the wire keep their own literals.
 
+pub mod aggregation;
 pub mod federation;
 pub mod fencing;
 pub mod join;

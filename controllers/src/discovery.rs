@@ -14,8 +14,20 @@ pub(crate) struct Found {
     pub(crate) deletable: bool,
 }
 
-/// Every kind in its most stable version. Subresources are left out.
+/// One reading of discovery.
+#[derive(Debug)]
+pub(crate) struct Catalog {
+    /// Every kind in its most stable version. Subresources are left out.
+    pub(crate) found: Vec<Found>,
+    /// Groups and versions that list no resource, as those of an unavailable aggregated server do.
+    pub(crate) empty_versions: Vec<(String, String)>,
+}
+
 pub(crate) async fn discover(client: &kube::Client) -> Result<Vec<Found>, kube::Error> {
+    Ok(catalog(client).await?.found)
+}
+
+pub(crate) async fn catalog(client: &kube::Client) -> Result<Catalog, kube::Error> {
     let discovery = match Discovery::new(client.clone()).run_aggregated().await {
         Ok(discovery) => discovery,
         Err(error) => {
@@ -40,5 +52,12 @@ pub(crate) async fn discover(client: &kube::Client) -> Result<Vec<Found>, kube::
         })
         .collect();
     found.sort_by(|a, b| a.resource.cmp(&b.resource));
-    Ok(found)
+
+    let mut empty_versions = Vec::new();
+    for group in discovery.groups_alphabetical() {
+        let empty = group.versions().filter(|version| group.versioned_resources(version).is_empty());
+        empty_versions.extend(empty.map(|version| (group.name().to_owned(), version.to_owned())));
+    }
+
+    Ok(Catalog { found, empty_versions })
 }

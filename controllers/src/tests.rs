@@ -14,6 +14,7 @@ mod cronjobs;
 mod garbage;
 mod jobs;
 mod leader;
+mod namespaces;
 mod scenes;
 mod selection;
 mod stalls;

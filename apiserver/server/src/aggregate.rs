@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use quorate_api::quorate::aggregation::NO_NAMESPACED_OBJECTS_CONDITION;
 use quorate_api::resource::table;
 use quorate_apiserver_outbound::{Outbound, ServiceReference};
 use quorate_apiserver_pki::{Pki, PkiError};
@@ -57,6 +58,8 @@ pub struct ApiService {
     pub is_automatic: bool,
     /// What its status says.
     pub told: Availability,
+    /// Its status says that its server stores nothing in namespaces.
+    pub is_marked_stateless: bool,
     pub(crate) remote: Option<Remote>,
 }
 
@@ -77,6 +80,14 @@ impl ApiService {
     /// What its server has, as aggregated discovery lists it.
     pub(crate) fn resources(&self) -> Option<Arc<Value>> {
         self.finding()?.resources
+    }
+
+    /// Whether its server stores nothing in namespaces. While the server does not answer, the last record stands.
+    pub fn is_stateless(&self) -> bool {
+        match self.resources() {
+            Some(resources) => !discovery::stores_in_namespaces(&resources),
+            None => self.remote.is_some() && self.is_marked_stateless,
+        }
     }
 
     /// How it is as seen from this member; none before the first look.
@@ -195,9 +206,11 @@ impl View for Known {
             Err(error) => return tracing::error!(%error, "an APIService cannot be read"),
         };
         let ((group, version), spec) = (self.group_and_version(&stored.key), &object["spec"]);
-        let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-        let told = conditions.find(|condition| condition["type"] == "Available");
-        let told = told.and_then(|condition| Availability::deserialize(condition).ok()).unwrap_or_default();
+        let conditions = object["status"]["conditions"].as_array();
+        let condition_of = |kind: &str| conditions?.iter().find(|condition| condition["type"] == kind);
+        let told = condition_of("Available")
+            .and_then(|condition| Availability::deserialize(condition).ok())
+            .unwrap_or_default();
         let versions = groups.entry(group.clone()).or_default();
         let service = ServiceReference::of(&spec["service"]).filter(|_| !is_built_in(&group, &version));
         let remote = service.map(|service| {
@@ -212,6 +225,8 @@ impl View for Known {
             version_priority: spec["versionPriority"].as_i64().unwrap_or_default(),
             is_automatic: stored.label(AUTOMANAGED) == Some("true"),
             told,
+            is_marked_stateless: condition_of(NO_NAMESPACED_OBJECTS_CONDITION)
+                .is_some_and(|own| own["status"] == "True"),
             remote,
         };
         if !api.told.holds() && versions.get(&version).is_some_and(|before| before.told.holds()) {

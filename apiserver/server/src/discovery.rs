@@ -24,6 +24,8 @@ const AGGREGATED: [&str; 3] = ["apidiscovery.k8s.io", "v2", "APIGroupDiscoveryLi
 pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     if call.info.path.starts_with("/apis") {
         call.server.learn_definitions().await?;
+        // A list that lacks an aggregated server would let a namespace go with that server's objects in it.
+        call.server.aggregator().wait_loaded().await;
     }
     let registry = call.server.registry();
     let segments: Vec<&str> = call.info.path.trim_matches('/').split('/').collect();

@@ -1,9 +1,10 @@
-//! The APIService of each version that the API server serves itself, and the condition `Available` of all.
+//! The APIService of each version that the API server serves itself, and the conditions of all.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_api::condition;
+use quorate_api::quorate::aggregation::NO_NAMESPACED_OBJECTS_CONDITION;
 use quorate_api::resource::table;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
@@ -105,9 +106,10 @@ async fn round(server: &Server, client: &Client) -> Result<(), Status> {
     let mut outcome = Ok(());
     for api in server.aggregator().all() {
         let is_served = lacking.remove(&(api.group.clone(), api.version.clone()));
+        let is_mark_outdated = api.is_stateless() != api.is_marked_stateless;
         if api.is_automatic && !is_served {
             outcome = outcome.and(client.delete(&Place::of(&named(&api.group, &api.version))?).await);
-        } else if let Some(found) = api.found().filter(|found| *found != api.told) {
+        } else if let Some(found) = api.found().filter(|found| *found != api.told || is_mark_outdated) {
             outcome = outcome.and(tell(server, client, &api, found).await);
         }
     }
@@ -126,6 +128,15 @@ async fn tell(server: &Server, client: &Client, api: &ApiService, found: Availab
     let Availability { status, reason, message } = found;
     let now = Time::from_timestamp(server.env().clock.wall());
     conditions.insert(0, condition::next(&before, condition::new("Available", &status, &reason, &message, now)));
+
+    if api.is_stateless() {
+        let message = "the server stores nothing in namespaces, so their deletion does not wait for it";
+        let stateless = condition::new(NO_NAMESPACED_OBJECTS_CONDITION, "True", "Discovered", message, now);
+        condition::set(&mut conditions, stateless);
+    } else {
+        conditions.retain(|own| own["type"] != NO_NAMESPACED_OBJECTS_CONDITION);
+    }
+
     object["status"]["conditions"] = conditions.into();
     client.update_part(&place, "status", &object).await
 }

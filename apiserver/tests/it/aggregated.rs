@@ -1,6 +1,7 @@
 //! Groups that another server serves.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use http::{Method, Response};
 use http_body_util::BodyExt;
@@ -129,6 +130,31 @@ async fn a_server_is_published_while_it_answers_and_stale_when_not() {
     world.delete(API_SERVICE, &Value::Null).await.expect(200);
     world.await_field("/apis", "/groups/1/name", |name| name == "apps").await;
     assert_eq!(metric(&world, UNAVAILABLE).await, None);
+}
+
+#[tokio::test]
+async fn that_a_server_stores_nothing_is_recorded_until_it_says_otherwise() {
+    let stores = Arc::new(AtomicBool::new(false));
+    let remote = Remote::json({
+        let stores = Arc::clone(&stores);
+        move |_| {
+            let verbs = if stores.load(Ordering::Relaxed) { ["list", "delete"] } else { ["list", "get"] };
+            json!({"resources": [{"name": "things", "kind": "Thing", "namespaced": true, "verbs": verbs}]})
+        }
+    });
+    let (world, remote) = (World::with_authority().await, remote.await);
+    let mark_with_service = async |name: &str, reason: &str| {
+        world.merge(API_SERVICE, &json!({"spec": {"service": {"name": name}}})).await.expect(200);
+        world.await_field(API_SERVICE, REASON, |found| found == reason).await;
+        world.get(API_SERVICE).await.field("/status/conditions/1/type")
+    };
+
+    register(&world, &remote).await;
+    assert_eq!(mark_with_service("absent", "ServiceNotFound").await, "quorate.io/NoNamespacedObjects");
+
+    stores.store(true, Ordering::Relaxed);
+    assert_eq!(mark_with_service("remote", "Passed").await, Value::Null);
+    assert_eq!(mark_with_service("absent", "ServiceNotFound").await, Value::Null);
 }
 
 #[tokio::test]

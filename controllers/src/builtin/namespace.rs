@@ -15,13 +15,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::control_loop::{Controller, Pass, PassError};
-use crate::discovery::discover;
+use crate::discovery::{Catalog, catalog};
 use crate::executor::object_path;
 use crate::informer::{Cache, Change};
 use crate::kind::{Kind, ResourceType};
 use crate::objects::{Condition, Namespace, Projected};
 use crate::plan::{Action, Plan, Target};
 
+mod aggregated;
 #[cfg(test)]
 mod tests;
 
@@ -60,6 +61,13 @@ struct Observed {
     content_failure: Option<String>,
 }
 
+/// What the last pass over a namespace found.
+#[derive(Debug, Default)]
+struct Left {
+    resources: Vec<ResourceType>,
+    discovery_failure: Option<String>,
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Listed {
@@ -92,7 +100,7 @@ pub(crate) struct NamespaceController {
     client: kube::Client,
     /// What each ending namespace still had when it was last looked at. Nothing new can come into it, so until that is
     /// gone nothing else has to be listed.
-    left: Mutex<BTreeMap<String, Vec<ResourceType>>>,
+    left: Mutex<BTreeMap<String, Left>>,
 }
 
 impl std::fmt::Debug for NamespaceController {
@@ -128,6 +136,7 @@ impl Controller for NamespaceController {
             };
             let held = namespace.spec.finalizers.iter().any(|own| own == FINALIZER);
             if !namespace.is_deleting() || !held {
+                self.left().remove(&key.name);
                 return Ok(Plan::nothing());
             }
             let observed = self.observe(namespace.name()).await;
@@ -149,31 +158,44 @@ impl NamespaceController {
         Self { client, left: Mutex::default() }
     }
 
-    fn left(&self) -> MutexGuard<'_, BTreeMap<String, Vec<ResourceType>>> {
+    fn left(&self) -> MutexGuard<'_, BTreeMap<String, Left>> {
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is left of what was there last; once that is nothing, everything there could be.
     async fn observe(&self, namespace: &str) -> Observed {
-        let left = self.left().get(namespace).cloned().unwrap_or_default();
-        let mut observed = self.count_all(left, namespace).await;
+        let before = self.left().remove(namespace);
+        let was_counted = before.is_some();
+        let Left { resources, discovery_failure } = before.unwrap_or_default();
+
+        let mut observed = Observed { discovery_failure, ..self.count_all(resources, namespace).await };
         if observed.contents.is_empty() && observed.content_failure.is_none() {
-            observed = match discover(&self.client).await {
-                Ok(found) => {
-                    let found =
-                        found.into_iter().filter(|own| own.resource.namespaced && own.listable && own.deletable);
-                    self.count_all(found.map(|own| own.resource).collect(), namespace).await
-                }
-                Err(error) => Observed { discovery_failure: Some(error.to_string()), ..Observed::default() },
+            observed = match self.observe_all(namespace, was_counted).await {
+                Ok(observed) => observed,
+                Err(error) => return Observed { discovery_failure: Some(error.to_string()), ..Observed::default() },
             };
         }
-        let resources = observed.contents.iter().map(|content| content.resource.clone()).collect();
+
         if observed.content_failure.is_none() {
-            self.left().insert(namespace.to_owned(), resources);
-        } else {
-            self.left().remove(namespace);
+            let resources = observed.contents.iter().map(|content| content.resource.clone()).collect();
+            let left = Left { resources, discovery_failure: observed.discovery_failure.clone() };
+            self.left().insert(namespace.to_owned(), left);
         }
         observed
+    }
+
+    async fn observe_all(&self, namespace: &str, was_counted: bool) -> Result<Observed, PassError> {
+        let Catalog { found, empty_versions } = catalog(&self.client).await?;
+        let discovery_failure = aggregated::obstacle(&self.client, &empty_versions).await?;
+
+        // The wait for a server can last for days, and lists nothing meanwhile.
+        if was_counted && discovery_failure.is_some() {
+            return Ok(Observed { discovery_failure, ..Observed::default() });
+        }
+
+        let found = found.into_iter().filter(|own| own.resource.namespaced && own.listable && own.deletable);
+        let counted = self.count_all(found.map(|own| own.resource).collect(), namespace).await;
+        Ok(Observed { discovery_failure, ..counted })
     }
 
     async fn count_all(&self, resources: Vec<ResourceType>, namespace: &str) -> Observed {

@@ -28,6 +28,8 @@ pub(crate) struct Fake {
     held: Arc<Mutex<BTreeSet<String>>>,
     /// Plurals whose next creation is carried out, but answered with 504.
     unanswered: Arc<Mutex<BTreeSet<String>>>,
+    /// Groups whose aggregated server does not answer.
+    unavailable: Arc<Mutex<BTreeSet<String>>>,
     /// Collections that were read so far.
     lists: Arc<AtomicUsize>,
 }
@@ -72,6 +74,10 @@ impl Fake {
         !self.unanswered.lock().unwrap().contains(plural)
     }
 
+    pub(crate) fn set_unavailable(&self, groups: &[&str]) {
+        *self.unavailable.lock().unwrap() = groups.iter().map(|group| (*group).to_owned()).collect();
+    }
+
     pub(crate) fn lists(&self) -> usize {
         self.lists.load(Ordering::Relaxed)
     }
@@ -107,7 +113,7 @@ impl Fake {
         let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         let path = parts.uri.path();
         if path == "/api" || path == "/apis" {
-            return plain(200, &discovery(path == "/api"));
+            return plain(200, &discovery(path == "/api", &self.unavailable.lock().unwrap()));
         }
         let query = parts.uri.query().unwrap_or_default();
         let Some(place) = Place::parse(path) else { return plain(404, &status((404, "NotFound", path.to_owned()))) };
@@ -207,13 +213,15 @@ fn status((code, reason, message): Refusal) -> Value {
 }
 
 /// The kinds of this world: those of the cache, and one defined by a user.
-fn discovery(core: bool) -> Value {
+fn discovery(core: bool, unavailable: &BTreeSet<String>) -> Value {
     let kinds = Kind::ALL.iter().filter(|kind| **kind != Kind::TokenSecret).map(|kind| kind.resource());
     let mut rows: Vec<(String, String, String, bool)> = kinds
         .map(|own| (own.group.to_string(), own.plural.to_string(), own.kind.to_string(), own.namespaced))
         .collect();
     rows.push(("example.org".to_owned(), "widgets".to_owned(), "Widget".to_owned(), true));
-    let groups: BTreeSet<&String> = rows.iter().map(|row| &row.0).filter(|group| group.is_empty() == core).collect();
+    rows.retain(|row| !unavailable.contains(&row.0));
+    let groups: BTreeSet<&String> =
+        rows.iter().map(|row| &row.0).chain(unavailable).filter(|group| group.is_empty() == core).collect();
     let items: Vec<Value> = groups
         .iter()
         .map(|group| {

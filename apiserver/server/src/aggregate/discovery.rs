@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use quorate_apiserver_registry::custom::preference;
+use quorate_apiserver_registry::display::items;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -136,4 +137,12 @@ pub(super) fn resources(list: &[u8]) -> Option<Value> {
         }
     }
     Some(resources.into_values().collect())
+}
+
+/// Whether one of these [`resources`] has objects that the deletion of a namespace must remove.
+pub(super) fn stores_in_namespaces(resources: &Value) -> bool {
+    let deletes = |verb: &Value| verb == "delete" || verb == "deletecollection";
+    let mut namespaced = items(Some(resources)).iter().filter(|resource| resource["scope"] == "Namespaced");
+
+    namespaced.any(|resource| items(resource.get("verbs")).iter().any(deletes))
 }
