@@ -24,6 +24,7 @@ mod forms;
 mod full_disk;
 mod health;
 mod heartbeats;
+mod history;
 mod hostile;
 mod identity;
 mod issuers;

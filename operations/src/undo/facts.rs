@@ -19,6 +19,8 @@ use super::timeline::Timelines;
 
 /// Requests at a time.
 pub(crate) const PARALLEL: usize = 16;
+const LACKING_RIGHTS: &str =
+    ", or you may read none of it (an earlier namespace of the same name needs the right in all namespaces)";
 pub(crate) const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
@@ -148,7 +150,7 @@ impl Reader<'_> {
     async fn former(&mut self) -> anyhow::Result<bool> {
         let Subject { resource, namespace, name, .. } = self.subject;
         let past = self.history.ask(self.subject, When::At(self.time)).await?;
-        let rights = if past.complete { "" } else { ", or you may read none of it" };
+        let rights = if past.complete { "" } else { LACKING_RIGHTS };
         if !past.complete {
             self.facts.warnings.push("kinds that you may not list are left out".to_owned());
         }

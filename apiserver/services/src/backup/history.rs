@@ -4,11 +4,13 @@
 //! `at=TIME` asks for the state at that time, and `since=TIME` for that and the later versions. Of a namespace these
 //! are summarised, and `volumes=true` adds the PersistentVolumes.
 //!
-//! The caller needs the path, since an earlier namespace of the same name may have been another tenant's, and gets only
-//! objects that it may read today. The answer can take minutes, so it starts at once with white space and reports a failure
-//! in its field `error`.
+//! The caller needs the path, and gets only objects that it may read today. An earlier namespace of the same name may have
+//! been another tenant's, so its objects need the right in all namespaces. The answer can take minutes, so it starts at once
+//! with white space and reports a failure in its field `error`.
 
-use std::collections::BTreeMap;
+mod tenure;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +35,8 @@ use quorate_env::{KeyedSemaphore, blocking};
 use quorate_raft_store::backup::Version;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use tenure::Tenure;
 
 /// White space keeps the connection open, and shows when the client has gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
@@ -89,8 +93,23 @@ impl std::fmt::Debug for Source {
 struct Asked {
     identity: Identity,
     namespace: String,
-    /// The key of the one object, if it is about one.
-    key: Option<Bytes>,
+    /// None for a whole namespace.
+    object: Option<Named>,
+}
+
+struct Named {
+    group: String,
+    resource: String,
+    name: String,
+    key: Bytes,
+}
+
+/// How far back the caller's rights to one resource reach.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    Nothing,
+    PresentNamespace,
+    Everything,
 }
 
 pub(crate) async fn handle(source: Option<&Source>, call: &Call) -> Result<Response<Body>, Status> {
@@ -112,15 +131,21 @@ pub(crate) async fn handle(source: Option<&Source>, call: &Call) -> Result<Respo
     }
     let time = [at, since].concat().parse::<Timestamp>();
     let time = time.map_err(|_| Status::bad_request("expected a time such as 2026-01-02T15:04:05Z"))?;
-    let key = is_one.then(|| Home::new(group, resource).object(namespace, name));
-    let mut keys = match &key {
-        Some(key) => {
+    let object = is_one.then(|| Named {
+        group: group.to_owned(),
+        resource: resource.to_owned(),
+        name: name.to_owned(),
+        key: Home::new(group, resource).object(namespace, name),
+    });
+    let mut keys = Vec::from_iter((!namespace.is_empty()).then(|| tenure::namespace_key(namespace)));
+    match &object {
+        Some(object) => {
             let right = Attributes { namespace, name, ..Attributes::resource(&call.identity, "get", group, resource) };
             call.require(&right).await?;
-            vec![key.clone()]
+            keys.push(object.key.clone());
         }
-        None => vec![Home::new("", "namespaces").object("", namespace), Home::new(ANY, ANY).object(namespace, ANY)],
-    };
+        None => keys.push(Home::new(ANY, ANY).object(namespace, ANY)),
+    }
     if is_namespace && call.query.flag("volumes") {
         keys.push(Home::new("", VOLUMES).object("", ANY));
     }
@@ -138,7 +163,7 @@ pub(crate) async fn handle(source: Option<&Source>, call: &Call) -> Result<Respo
         .map_err(|_busy| Status::too_many_requests("other requests for history are being answered", 1))?;
     let found = (source.ask)(Question { patterns, time, with_changes: !since.is_empty(), summary_except });
     let (server, asked) =
-        (call.server.clone(), Asked { identity: call.identity.clone(), namespace: namespace.to_owned(), key });
+        (call.server.clone(), Asked { identity: call.identity.clone(), namespace: namespace.to_owned(), object });
     let (sender, body) = Body::channel();
     let clock = server.env().clock.clone();
     let answer = async move { asked.answer(&server, found.await?).await }.boxed();
@@ -188,18 +213,37 @@ fn resource_of(key: &[u8]) -> Option<(String, String)> {
 
 impl Asked {
     async fn answer(&self, server: &Server, (from, versions): (Timestamp, Vec<Version>)) -> Result<String, String> {
-        let (mut shown, mut decided) = (Vec::new(), BTreeMap::new());
-        for version in versions {
-            let Some(resource) = resource_of(&version.key) else { continue };
-            if self.key.is_none() && !decided.contains_key(&resource) {
-                decided.insert(resource.clone(), self.may_list(server, &resource.0, &resource.1).await);
-            }
-            if self.key.as_ref().map_or_else(|| decided[&resource], |key| *key == version.key) {
-                shown.push((resource, version));
-            }
+        let is_asked = |version: &&Version| self.object.as_ref().is_none_or(|object| object.key == version.key);
+        let resources: BTreeSet<_> = versions.iter().filter(is_asked).filter_map(|own| resource_of(&own.key)).collect();
+        let mut reaches = BTreeMap::new();
+        for resource in resources {
+            let reach = self.reach(server, &resource.0, &resource.1).await;
+            reaches.insert(resource, reach);
         }
-        // Judged by rights alone: whether anything was left out would tell what there was.
-        let is_complete = self.key.is_some() || self.may_list(server, ANY, ANY).await;
+        let overall = match &self.object {
+            Some(object) => self.reach(server, &object.group, &object.resource).await,
+            None => self.reach(server, ANY, ANY).await,
+        };
+
+        // Read after the rights, so that those of a later tenant never open an earlier namespace.
+        let is_limited = reaches.values().chain([&overall]).any(|reach| *reach == Reach::PresentNamespace);
+        let since = if is_limited { tenure::begin(server, &self.namespace, &versions).await? } else { None };
+
+        // Judged by rights and today's namespace alone: whether anything was left out would tell what there was.
+        let is_complete = overall == Reach::Everything || (overall == Reach::PresentNamespace && since.is_some());
+
+        let mut tenure = Tenure::since(since);
+        let shown = versions.into_iter().filter(|version| is_asked(&version)).filter_map(|version| {
+            let resource = resource_of(&version.key)?;
+            let is_shown = match reaches.get(&resource)? {
+                Reach::Nothing => false,
+                Reach::PresentNamespace => tenure.includes(&version),
+                Reach::Everything => true,
+            };
+            is_shown.then_some((resource, version))
+        });
+        let shown: Vec<_> = shown.collect();
+
         blocking(move || {
             let items = shown.into_iter().map(|(resource, version)| Ok(item(resource, version)?.to_string()));
             let items = items.collect::<Result<Vec<_>, String>>()?.join(",");
@@ -208,12 +252,26 @@ impl Asked {
         .await
     }
 
-    async fn may_list(&self, server: &Server, group: &str, resource: &str) -> bool {
+    async fn reach(&self, server: &Server, group: &str, resource: &str) -> Reach {
+        let (verb, name) = match &self.object {
+            Some(object) => ("get", object.name.as_str()),
+            None if (group, resource) == ("", "namespaces") => ("get", self.namespace.as_str()),
+            None => ("list", ""),
+        };
+        let everywhere = Attributes { name, ..Attributes::resource(&self.identity, verb, group, resource) };
+        if server.authorizer().authorize(&everywhere).boxed().await == Decision::Allow {
+            return Reach::Everything;
+        }
+
         // A Role in the namespace must not reveal the volumes of the cluster.
-        let namespace = if (group, resource) == ("", VOLUMES) { "" } else { self.namespace.as_str() };
-        let (verb, name) = if (group, resource) == ("", "namespaces") { ("get", namespace) } else { ("list", "") };
-        let right = Attributes { namespace, name, ..Attributes::resource(&self.identity, verb, group, resource) };
-        matches!(server.authorizer().authorize(&right).boxed().await, Decision::Allow)
+        if self.namespace.is_empty() || (group, resource) == ("", VOLUMES) {
+            return Reach::Nothing;
+        }
+        let within = Attributes { namespace: &self.namespace, ..everywhere };
+        match server.authorizer().authorize(&within).boxed().await {
+            Decision::Allow => Reach::PresentNamespace,
+            Decision::Deny { .. } => Reach::Nothing,
+        }
     }
 }
 
