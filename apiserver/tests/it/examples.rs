@@ -7,7 +7,7 @@ use quorate_api::name::Gvk;
 use quorate_api::resource::table;
 use serde_json::{Value, json};
 
-use crate::world::World;
+use crate::world::{World, configured};
 
 const EXAMPLES: &str = "../examples";
 
@@ -108,6 +108,21 @@ async fn a_scheduler_of_an_annotation_is_a_field() {
     create(&world, "multi-scheduler-annotation.yaml").await;
     let pods = world.get("/api/v1/namespaces/a/pods").await.expect(200);
     assert_eq!(pods.field("/items/0/spec/schedulerName"), "my-scheduler");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_old_apis_no_annotation_is_a_field() {
+    let world = World::with(configured(|config| config.legacy_apis = false)).await;
+    world.default_account("a").await;
+    create(&world, "init-containers-annotation.yaml").await;
+    create(&world, "multi-scheduler-annotation.yaml").await;
+
+    let pods = world.get("/api/v1/namespaces/a/pods").await.expect(200);
+    let fields = ["/0/spec/initContainers", "/0/metadata/annotations", "/1/spec/schedulerName"];
+    assert_eq!(
+        fields.map(|field| pods.field(&format!("/items{field}"))),
+        [Value::Null, Value::Null, json!("default-scheduler")]
+    );
 }
 
 #[tokio::test(start_paused = true)]

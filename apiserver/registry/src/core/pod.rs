@@ -56,12 +56,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 };
 
 fn default(pod: &mut Object) {
-    // The spec of a pod that exists is fixed, so an annotation that comes later says nothing. Nor does one that a controller
-    // hands on: who may annotate a workload may not choose its containers, and its policies have judged its fields only.
-    let counts = pod.resource_version().is_none() && pod.get("/metadata/ownerReferences/0").is_none();
-    let annotated = pod.get("/metadata").filter(|metadata| counts && metadata.get("annotations").is_some()).cloned();
     let spec = ensure(pod.as_map_mut(), "spec");
-    annotations::to_fields(annotated.as_ref(), spec);
     defaults::spec(spec);
     defaults::pod_only(spec);
     status::default(pod);

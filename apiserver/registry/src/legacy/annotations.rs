@@ -1,13 +1,39 @@
 //! Annotations that have become fields of the pod spec. A field that is set wins.
+//!
+//! They are one of the old APIs, and no part of defaulting: without those APIs, a pod has only what its spec lists.
 
+use quorate_api::object::Object;
 use quorate_api::validate::ANNOTATIONS_MAX_BYTES;
 use serde_json::Value;
 
-use super::super::defaulting::{set, text};
+use super::super::defaulting::{ensure, set, text};
 
 const INIT_CONTAINERS: [&str; 2] =
     ["pod.beta.kubernetes.io/init-containers", "pod.alpha.kubernetes.io/init-containers"];
+const INIT_CONTAINER_STATUSES: [&str; 2] =
+    ["pod.beta.kubernetes.io/init-container-statuses", "pod.alpha.kubernetes.io/init-container-statuses"];
 pub const SCHEDULER: &str = "scheduler.alpha.kubernetes.io/name";
+
+/// Fills the fields of a pod that is being created, before it is defaulted and admitted.
+pub fn fill_pod(pod: &mut Object) {
+    // A controller copies its template's annotations, and the policies on its workload have seen only the fields.
+    if pod.get("/metadata/ownerReferences/0").is_some() || pod.get("/metadata/annotations").is_none() {
+        return;
+    }
+
+    let metadata = pod.get("/metadata").cloned();
+    to_fields(metadata.as_ref(), ensure(pod.as_map_mut(), "spec"));
+}
+
+/// Removes the annotations about init containers from a pod, as upstream does, and returns a warning for each.
+///
+/// Templates keep theirs, which have no effect: a ReplicaSet that lost one would never match its stored Deployment.
+pub fn drop_from_pod(pod: &mut Object) -> Vec<String> {
+    let Some(notes) = pod.get_mut("/metadata/annotations").and_then(Value::as_object_mut) else { return Vec::new() };
+    let dropped = INIT_CONTAINERS.into_iter().chain(INIT_CONTAINER_STATUSES).filter(|key| notes.remove(*key).is_some());
+
+    dropped.map(|key| format!("metadata.annotations[{key}]: dropped, because of --legacy-apis=false")).collect()
+}
 
 /// Fills fields of `spec` from the annotations in `metadata`. Text that is no list of containers is left alone: it
 /// meant nothing to old servers either.
@@ -68,6 +94,20 @@ mod tests {
                 "metadata.annotations[scheduler.alpha.kubernetes.io/name]: deprecated; use the \"schedulerName\" field instead",
             ]
         );
+    }
+
+    #[test]
+    fn the_annotations_of_a_template_name_no_containers() {
+        let containers = |owners: Value| {
+            let note = json!({"pod.beta.kubernetes.io/init-containers": r#"[{"name":"first"}]"#});
+            let mut pod =
+                Object::from_value(json!({"metadata": {"annotations": note, "ownerReferences": owners}})).unwrap();
+            fill_pod(&mut pod);
+            pod.get("/spec/initContainers").cloned()
+        };
+
+        assert_eq!(containers(json!([])), Some(json!([{"name": "first"}])));
+        assert_eq!(containers(json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u"}])), None);
     }
 
     #[test]

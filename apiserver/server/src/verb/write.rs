@@ -30,7 +30,7 @@ use quorate_apiserver_registry::guard::{GuardRequest, Guards};
 use quorate_apiserver_registry::keep::keep;
 use quorate_apiserver_registry::kinds::DoorRules;
 use quorate_apiserver_registry::ledger::{self, devices, reservation};
-use quorate_apiserver_registry::{Row, declared, gated};
+use quorate_apiserver_registry::{Row, declared, gated, legacy};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
@@ -197,6 +197,9 @@ impl<'a> Writer<'a> {
         let strategy = self.row.strategy;
         let labels_from = strategy.labels_from.filter(|_| object.labels().is_empty());
         self.convertible(&object)?;
+        if self.call.server.settings().legacy_apis && self.row.is("", "pods") {
+            legacy::annotations::fill_pod(&mut object);
+        }
         (strategy.default)(&mut object);
         (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
         self.call.memory.grown(weight::of_map(object.as_map()))?;
@@ -515,7 +518,10 @@ impl<'a> Writer<'a> {
 
     fn drop_gated(&self, new: &mut Object, old: Option<&Object>) {
         let server = &self.call.server;
-        let warnings = gated::drop_fields(&self.row.resource.storage, new, old, server.settings().pod_groups);
+        let mut warnings = gated::drop_fields(&self.row.resource.storage, new, old, server.settings().pod_groups);
+        if !server.settings().legacy_apis && self.row.is("", "pods") {
+            warnings.extend(legacy::annotations::drop_from_pod(new));
+        }
         if server.settings().warns_of_unsupported {
             self.warn(warnings);
         }

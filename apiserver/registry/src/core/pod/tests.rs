@@ -72,26 +72,15 @@ fn parts_of_containers_and_volumes_are_filled_in() {
     assert_eq!(volumes[2]["projected"]["defaultMode"], 420);
 }
 
+/// Defaulting also runs on updates, imports and static pods, whatever `--legacy-apis` says.
 #[test]
-fn old_annotations_become_fields() {
-    let annotated = with(
-        &pod(),
-        "/metadata/annotations",
-        json!({"pod.beta.kubernetes.io/init-containers": "[{\"name\":\"first\",\"image\":\"busybox:1\"}]"}),
-    );
-    let pod = stored(&STRATEGY, annotated);
-    assert_eq!(pod["spec"]["initContainers"][0]["name"], "first");
-    assert_eq!(pod["spec"]["initContainers"][0]["imagePullPolicy"], "IfNotPresent");
+fn defaulting_takes_no_field_from_an_annotation() {
+    let note = json!({"pod.beta.kubernetes.io/init-containers": r#"[{"name":"first","image":"i"}]"#});
+    let pod = stored(&STRATEGY, with(&pod(), "/metadata/annotations", note));
+    assert_eq!(pod["spec"].get("initContainers"), None);
+
     let pod = Object::from_value(pod).unwrap();
     assert_eq!((STRATEGY.warnings)(&pod, None).len(), 1);
-}
-
-#[test]
-fn the_annotations_of_a_template_name_no_containers() {
-    let note = json!({"pod.beta.kubernetes.io/init-containers": r#"[{"name":"first","image":"i"}]"#});
-    let owners = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u"}]);
-    let owned = with(&with(&pod(), "/metadata/annotations", note), "/metadata/ownerReferences", owners);
-    assert_eq!(stored(&STRATEGY, owned)["spec"].get("initContainers"), None);
 }
 
 #[test]
