@@ -136,10 +136,7 @@ def failover():
 
 def kinds():
     resources = dynamic.DynamicClient(client.ApiClient(), cache_file="discovery.json").resources
-    try:
-        resources.get(kind="Deployment")
-    except dynamic.exceptions.ResourceNotUniqueError:
-        print("a Deployment needs its api_version:", resources.get(kind="Deployment", api_version="apps/v1").group_version)
+    print("by kind:", *(resources.get(kind=kind).group_version for kind in ("Deployment", "CronJob", "Ingress", "Role")))
 
 
 for part in sys.argv[1:]:

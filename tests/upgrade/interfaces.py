@@ -161,7 +161,9 @@ class Server:
 
     def api(self) -> Iterator[Fact]:
         versions = [version["groupVersion"] for group in self.get("/apis")["groups"] for version in group["versions"]]
-        for version, path in [("v1", "/api/v1"), *((version, f"/apis/{version}") for version in versions)]:
+        # That list leaves out the old APIs, and the index leaves out the built-in metrics.
+        versions += [path.removeprefix("/apis/") for path in self.get("/")["paths"] if re.fullmatch(r"/apis/[^/]+/[^/]+", path)]
+        for version, path in [("v1", "/api/v1"), *((version, f"/apis/{version}") for version in sorted(set(versions)))]:
             for resource in self.get(path)["resources"]:
                 yield from ((f"resource {self.name} {version} {resource['name']}", verb) for verb in resource["verbs"])
         indexed = [f"GET {path}" for path in self.get("/")["paths"] if not path.startswith("/apis/")]

@@ -84,6 +84,18 @@ async fn an_old_deployment_is_stored_as_todays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_aggregated_discovery_lists_old_versions() {
+    let (world, without) = (World::new().await, World::with(configured(|config| config.legacy_apis = false)).await);
+    assert_eq!(world.get("/apis").await.expect(200).json(), without.get("/apis").await.json());
+
+    let accept = [("accept", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")];
+    let groups = world.call(http::Method::GET, "/apis", &accept, "").await.field("/items");
+    let old = groups.as_array().unwrap().iter().find(|group| group["metadata"]["name"] == "extensions").unwrap();
+    assert_eq!(old["versions"][0]["resources"][1]["resource"], "deployments");
+    assert_eq!(world.get("/apis/extensions/v1beta1").await.field("/resources/1/name"), "deployments");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pet_set_is_a_stateful_set() {
     let world = world().await;
     create(&world, "petset.yaml").await;

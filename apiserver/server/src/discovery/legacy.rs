@@ -20,13 +20,21 @@ pub(super) fn versions(api_url: &str) -> Value {
     })
 }
 
+/// Leaves out the versions of old APIs, which only aggregated discovery lists. Clients that walk this list, such as Python's,
+/// refuse a kind that they find twice.
 pub(super) fn groups(registry: &Registry) -> Value {
-    let groups: Vec<Value> = group_names(registry).iter().filter_map(|name| group_body(registry, name)).collect();
+    let current = |name: &String| {
+        let mut versions = group_versions(registry, name);
+        versions.retain(|version| registry.rows_of(name, version).iter().any(|row| !row.resource.legacy));
+        group_body(name, &versions)
+    };
+
+    let groups: Vec<Value> = group_names(registry).iter().filter_map(current).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
 pub(super) fn group(registry: &Registry, name: &str) -> Option<Value> {
-    let mut body = group_body(registry, name)?;
+    let mut body = group_body(name, &group_versions(registry, name))?;
     body["kind"] = "APIGroup".into();
     body["apiVersion"] = "v1".into();
     Some(body)
@@ -58,8 +66,8 @@ pub(super) fn group_versions(registry: &Registry, group: &str) -> Vec<String> {
     [versions, custom].concat()
 }
 
-fn group_body(registry: &Registry, name: &str) -> Option<Value> {
-    let versions: Vec<Value> = group_versions(registry, name)
+fn group_body(name: &str, versions: &[String]) -> Option<Value> {
+    let versions: Vec<Value> = versions
         .iter()
         .map(|version| json!({"groupVersion": format!("{name}/{version}"), "version": version}))
         .collect();
