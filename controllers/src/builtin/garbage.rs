@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ListMeta, OwnerReference};
+use kube::api::ListParams;
 use quorate_api::name::ObjectKey;
 use quorate_api::validate::name_is_path_segment;
 use quorate_env::{Clock, Env, Scope};
@@ -44,6 +45,7 @@ const GATHERING: Duration = Duration::from_millis(500);
 /// is always asked for by name before anything is deleted.
 const FIRST_LISTS: Duration = Duration::from_secs(30);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const CLAIMS_PER_PAGE: u32 = 500;
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
 /// What watches and passes share.
@@ -100,6 +102,8 @@ struct Partial {
 
 #[derive(Debug, Deserialize)]
 struct PartialList {
+    #[serde(default)]
+    metadata: ListMeta,
     /// An empty list of metadata has `null`.
     items: Option<Vec<Partial>>,
 }
@@ -153,10 +157,22 @@ impl GarbageCollector {
     /// Asks the API: a claim that the watch has not shown yet would be deleted by the next leader, once its owner is gone.
     async fn owned_claims(&self, owner: &Item) -> Result<Vec<Item>, PassError> {
         let resource = Arc::new(Kind::PersistentVolumeClaim.resource());
-        let request = http::Request::get(resource.path(owner.key.namespace.as_deref()));
-        let list: PartialList = self.read(request.header(http::header::ACCEPT, METADATA_LIST)).await??;
-        let claims = list.items.into_iter().flatten().filter_map(|claim| Item::of(&resource, claim.metadata));
-        Ok(claims.filter(|claim| claim.owners.iter().any(|reference| reference.uid == owner.uid)).collect())
+        let collection = kube::core::Request::new(resource.path(owner.key.namespace.as_deref()));
+        let mut page = ListParams::default().limit(CLAIMS_PER_PAGE);
+        let mut owned = Vec::new();
+
+        loop {
+            let uri = collection.list(&page).map_err(PassError::new)?.into_parts().0.uri;
+            let list: PartialList =
+                self.read(http::Request::get(uri).header(http::header::ACCEPT, METADATA_LIST)).await??;
+            let claims = list.items.into_iter().flatten().filter_map(|claim| Item::of(&resource, claim.metadata));
+            owned.extend(claims.filter(|claim| claim.owners.iter().any(|reference| reference.uid == owner.uid)));
+
+            page.continue_token = list.metadata.continue_.filter(|token| !token.is_empty());
+            if page.continue_token.is_none() {
+                return Ok(owned);
+            }
+        }
     }
 
     /// An owner that lives in another namespace owns nothing here.

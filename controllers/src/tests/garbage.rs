@@ -1,13 +1,29 @@
 //! The garbage collector, and the protection of claims, with a watch that lags.
 
+use http::{Request, Response};
+use kube::client::Body;
 use serde_json::{Value, json};
 
 use super::leader::Leader;
-use crate::testing::Address;
+use crate::testing::{Address, Fake};
+
+fn with_claims_on_second_page(upstream: kube::Client) -> kube::Client {
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let is_first_page = request.uri().path().ends_with("/namespaces/a/persistentvolumeclaims")
+            && request.uri().query().is_some_and(|query| query.contains("limit=") && !query.contains("continue="));
+        let upstream = upstream.clone();
+        async move {
+            let empty = json!({"metadata": {"continue": "next"}, "items": null}).to_string();
+            if is_first_page { Ok(Response::new(Body::from(empty.into_bytes()))) } else { upstream.send(request).await }
+        }
+    });
+    kube::Client::new(service, "default")
+}
 
 /// Orphans the dependents of a Widget while the watch of `plural` has not shown the only one.
 async fn orphan_unseen(plural: &str, kind: &str) -> Leader {
-    let leader = Leader::start("2026-01-01T00:00:00Z");
+    let fake = Fake::default();
+    let leader = Leader::start_with("2026-01-01T00:00:00Z", with_claims_on_second_page(fake.client()), fake);
     let widget = json!({"apiVersion": "example.org/v1", "kind": "Widget", "metadata": {"name": "db"}});
     leader.create("example.org", "widgets", widget);
     leader.wait(60).await;
