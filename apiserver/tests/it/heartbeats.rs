@@ -98,9 +98,13 @@ async fn of_renewals_from_one_version_one_wins_and_a_policy_sees_all() {
 }
 
 async fn deny_updates(world: &World) {
+    validate_updates(world, "false").await;
+}
+
+async fn validate_updates(world: &World, expression: &str) {
     let (group, metadata) = ("/apis/admissionregistration.k8s.io/v1", json!({"name": "p"}));
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["leases"]});
-    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}]});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": expression}]});
     let binding = json!({"policyName": "p", "validationActions": ["Deny"]});
     for (kind, spec) in [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)] {
         world.post(&format!("{group}/{kind}"), &json!({"metadata": metadata, "spec": spec})).await.expect(201);
@@ -282,5 +286,30 @@ async fn queued_renewals_that_commit_late_count_towards_a_full_member() {
     world.await_field(&format!("{SHORT}/n109"), "/spec/renewTime", |renewed| *renewed == time(2)).await;
 
     let node = json!({"metadata": {"name": "new"}});
+    world.by(Identity::node("new"), Method::POST, "/api/v1/nodes", &node).await.expect(429);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_heartbeats_that_a_policy_matches_count_too() {
+    let (disk, mut store) = (SimulatedDisk::default(), StoreConfig::in_memory("m1"));
+    store.disk = Disk::Simulated(disk.clone());
+    let world = World::bootstrapped_on(ServerConfig::default(), store).await;
+    validate_updates(&world, "true").await;
+    for number in 0..110 {
+        create(&world, SHORT, &format!("n{number}")).await;
+    }
+
+    let renew = async |number| {
+        world.merge(&format!("{SHORT}/n{number}"), &json!({"spec": {"renewTime": time(1)}})).await.expect(200);
+    };
+    let stall = async {
+        world.server.env().clock.sleep(Duration::from_millis(1200)).await;
+        disk.set_stalled(false);
+    };
+    disk.set_stalled(true);
+    tokio::join!(futures::future::join_all((0..110).map(renew)), stall);
+
+    let node = json!({"metadata": {"name": "new"}});
+    assert_eq!(batched(&world).await, 0);
     world.by(Identity::node("new"), Method::POST, "/api/v1/nodes", &node).await.expect(429);
 }

@@ -7,6 +7,7 @@ use quorate_apiserver_storage::fence::fenced_off;
 use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
 
 use super::Writer;
+use super::renewal::is_node_lease;
 use super::versions::MAX_RECORD_BYTES;
 use crate::request::stages::Stage;
 
@@ -94,6 +95,9 @@ impl Writer<'_> {
             numbering: Numbering::PerObject,
         };
         let server = &self.call.server;
+        // A heartbeat that a webhook or a policy matches comes this way, and is as much a sign of overload.
+        let is_heartbeat = operation == "update" && is_node_lease(&self.call.info);
+        let _waiting = is_heartbeat.then(|| server.renewals().capacity.waiting(&server.env().clock));
         let outcome = server
             .measured(operation, self.row, server.storage().commit(transaction))
             .await
