@@ -105,13 +105,22 @@ impl Fairness {
         &self.turnstile
     }
 
-    /// Refuses the write of an Event if the member is busy and has had very many.
+    /// Refuses the write of an Event if its node has written very many, or if the member is busy and has had very many.
     pub(crate) fn admit_event(&self, head: &Head<'_>) -> Result<(), Status> {
         const MESSAGE: &str = "the member is busy, and sheds Events first; send fewer of them, or try again later";
         let info = head.info;
         let is_event = info.resource == "events" && matches!(info.group.as_str(), "" | "events.k8s.io");
         let is_write = matches!(info.action.verb(), Some(Verb::Create | Verb::Patch | Verb::Update));
-        if !is_event || !is_write || self.events.lock().admits(self.clock.now()) {
+        if !is_event || !is_write {
+            return Ok(());
+        }
+
+        let (mut allowance, now) = (self.events.lock(), self.clock.now());
+        if let Some(node) = head.identity.node_name().filter(|node| !allowance.admits_from_node(node, now)) {
+            let message = format!("node {node:?} has written too many Events; send fewer of them, or try again later");
+            return Err(Status::too_many_requests(message, events::RETRY_AFTER_SECONDS));
+        }
+        if allowance.admits(now) {
             return Ok(());
         }
         Err(Status::too_many_requests(MESSAGE, events::RETRY_AFTER_SECONDS))

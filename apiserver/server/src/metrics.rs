@@ -140,7 +140,10 @@ impl Metrics {
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,
             batched_renewals: own
                 .counter("batched_renewals_total", "Renewals of node Leases that were committed in batches.")?,
-            shed_events: own.counter("shed_events_total", "Writes of Events that a busy member refused.")?,
+            shed_events: own.counter(
+                "shed_events_total",
+                "Writes of Events that were refused because the member was busy or their node sent too many.",
+            )?,
             unheard: own
                 .counter("view_waits_refused_total", "Requests that could not wait for a cache to catch up.")?,
             ledger_differences: own.counter(
