@@ -20,6 +20,7 @@ use crate::runtime::cri::CniPlaces;
 
 mod archive;
 mod import;
+mod netns;
 mod pause;
 mod registries;
 pub(crate) mod state;
@@ -94,6 +95,9 @@ impl Containerd {
         }
         let config_copy = config.clone();
         let (snapshotter, is_reconfigured) = blocking(move || write_files(&config_copy)).await?;
+        if let Err(error) = blocking(netns::prepare).await {
+            tracing::warn!(%error, "cannot make /run/netns a mount point; run `ip netns add` only while no pod runs");
+        }
         let directory = config.containerd_dir();
         Ok(Self {
             directory,
