@@ -40,6 +40,7 @@ use observe::Observation;
 
 /// The filter chain. Each step passes the request on or rejects it.
 async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, Rejection> {
+    gate::has_settings(call)?;
     gate::caught_up(call).await?;
     let presented = revalidate::presented(call);
     filters::authenticate(call).await?;

@@ -132,6 +132,7 @@ struct Shared {
     /// Open ones, of all listeners.
     connections: AtomicU64,
     draining: AtomicBool,
+    withheld: AtomicBool,
     closing: CancellationToken,
     cut_off: Arc<Notify>,
     node_watches: Arc<NodeWatches>,
@@ -205,6 +206,7 @@ impl Server {
             bookmark_requests: Notify::new(),
             connections: AtomicU64::new(0),
             draining: AtomicBool::new(false),
+            withheld: AtomicBool::new(false),
             closing,
             key_services: Mutex::default(),
             start_checks: Mutex::default(),
@@ -246,6 +248,18 @@ impl Server {
             Some((_, own)) => *own = failure,
             None => checks.push((name, failure)),
         }
+    }
+
+    /// While it is set, clients get no answer but about this member, and the other members know that it is not ready.
+    pub fn withhold(&self, is_withheld: bool) {
+        const PROBLEM: &str = "it is new, and withholds its API until it has the cluster's settings";
+
+        self.0.withheld.store(is_withheld, Ordering::Relaxed);
+        self.storage().store().report_problem(PROBLEM, is_withheld);
+    }
+
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.0.withheld.load(Ordering::Relaxed)
     }
 
     /// How the services that wrap the store's keys are, if there are any; shown by `/healthz`.

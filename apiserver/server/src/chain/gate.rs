@@ -1,10 +1,10 @@
-//! Who is let in: nobody before this member has caught up.
+//! Who is let in: no client before this member has the cluster's settings and has caught up.
 
 use std::time::Duration;
 
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
-use quorate_apiserver_pki::identity::{CLUSTER_ADMINS, MASTERS};
+use quorate_apiserver_pki::identity::{CLUSTER_ADMINS, MASTERS, Peer};
 use quorate_apiserver_storage::{Home, Stored};
 use quorate_env::Clock;
 use serde_json::Value;
@@ -30,6 +30,19 @@ fn gate_of(call: &Call) -> Gate {
         return Gate::Open;
     }
     call.routes.path(&call.info).map_or(Gate::CaughtUp, |route| route.gate)
+}
+
+/// A new member with other settings might admit what the cluster refuses, so clients may only ask how it is.
+pub(crate) fn has_settings(call: &Call) -> Result<(), Status> {
+    if !call.server.is_withheld() {
+        return Ok(());
+    }
+
+    let is_in_process = call.parts.extensions.get::<Peer>().is_none();
+    if is_in_process || (call.parts.method.is_safe() && gate_of(call) == Gate::Open) {
+        return Ok(());
+    }
+    Err(unavailable("this member is new, and does not have the cluster's settings; `quorate status` says what differs"))
 }
 
 /// Refuses a request that this member would answer from a state that may be behind what was acknowledged before it
