@@ -130,6 +130,13 @@ impl Known {
         })
     }
 
+    /// Whether it takes a list by being given once for each item, in which a comma is then an ordinary character.
+    fn is_repeated(&self, name: &str) -> bool {
+        self.find(name).is_some_and(|arg| {
+            matches!(arg.get_action(), clap::ArgAction::Append) && arg.get_value_delimiter().is_none()
+        })
+    }
+
     /// A switch stands without a value, or not at all.
     fn flag(&self, name: &str, text: &str) -> Option<String> {
         let arg = self.find(name)?;
@@ -199,12 +206,16 @@ fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<(V
         if value.as_array().is_some_and(Vec::is_empty) {
             continue;
         }
-        let text = yaml_file::scalar_text(value)
-            .ok_or_else(|| refuse(format!("{key}: expected a value or a list of values")))?;
-        let text = known.accepted(key, &text).map_err(|why| refuse(format!("{key}: {why}")))?;
-        if !named.contains(&key.as_str()) {
-            flags.extend(known.flag(key, &text));
-            origins.insert(key, &text, format!("{}, line {}", path.display(), file.lines[key]));
+        let items =
+            value.as_array().filter(|_| known.is_repeated(key)).map_or(std::slice::from_ref(value), Vec::as_slice);
+        for item in items {
+            let text = yaml_file::scalar_text(item)
+                .ok_or_else(|| refuse(format!("{key}: expected a value or a list of values")))?;
+            let text = known.accepted(key, &text).map_err(|why| refuse(format!("{key}: {why}")))?;
+            if !named.contains(&key.as_str()) {
+                flags.extend(known.flag(key, &text));
+                origins.insert(key, &text, format!("{}, line {}", path.display(), file.lines[key]));
+            }
         }
     }
     Ok((flags, origins))
@@ -223,6 +234,12 @@ mod tests {
         let text = "name: a\nlegacy-apis: false\ninitial-members: [a=10.0.0.1:2380, b=10.0.0.2:2380]\n";
         let expected = ["--initial-members=a=10.0.0.1:2380,b=10.0.0.2:2380", "--legacy-apis=false", "--name=a"];
         assert_eq!(flags(text).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_list_repeats_a_flag_that_takes_no_commas() {
+        let expected = ["--oidc-required-claim=a=1,2", "--oidc-required-claim=b=3"];
+        assert_eq!(flags("oidc-required-claim: ['a=1,2', b=3]").unwrap(), expected);
     }
 
     #[test]
