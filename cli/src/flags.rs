@@ -23,6 +23,7 @@ mod pod;
 pub(crate) mod pod_ranges;
 mod raft_timers;
 pub(crate) mod scheduler;
+pub(crate) mod sharing;
 pub(crate) mod store;
 pub(crate) mod tilde;
 pub(crate) mod yaml_file;

@@ -2,6 +2,7 @@
 //!
 //! Each member asks the others for their [`Report`], so that any of them answers the status route in full, also without a
 //! quorum, and nothing is written to the store but an event for each new finding. [`findings`] is the pure centre.
+//! The same reports carry the members' [`settings`](crate::settings).
 
 mod api_ports;
 mod findings;
@@ -16,7 +17,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use quorate_api::quorate::routes::STATUS_PATH;
-use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_pki::identity::{Identity, MASTERS};
 use quorate_apiserver_pki::{Pki, client_certificate};
 use quorate_apiserver_server::server::Server;
 use quorate_env::{Clock, Scope, blocking};
@@ -30,8 +31,14 @@ pub use self::findings::Summary;
 use self::findings::{Expiry, Facts, Report};
 use crate::backup_age::Survey;
 use crate::kubeconfig;
+use crate::settings::Settings;
+use crate::settings::compare::{self, Ages};
+use crate::settings::gate::Gate;
+use crate::settings::names::ServedNames;
 
 const PERIOD: Duration = Duration::from_secs(10);
+/// While this member withholds its API.
+const WITHHELD_PERIOD: Duration = Duration::from_millis(500);
 /// Also bounds the error of a measured clock skew.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// For each node: the time between two looks at their versions, so that the cost does not grow with the cluster.
@@ -45,8 +52,8 @@ pub struct Config {
     /// The binary's version and commit.
     pub version: &'static str,
     pub data_dir: PathBuf,
-    /// The settings that must be the same on all members, by name.
-    pub settings: BTreeMap<String, String>,
+    pub settings: Arc<Settings>,
+    pub names: ServedNames,
     pub hub: Option<Hub>,
 }
 
@@ -64,21 +71,36 @@ struct Monitor {
     pki: Arc<Pki>,
     /// The live members that gave no report when last asked.
     silent: watch::Sender<Vec<MemberId>>,
+    gate: Option<Gate>,
     config: Config,
 }
 
 /// Adds the latest summary to an answer of the status route.
-pub fn describer(summary: watch::Receiver<Summary>, clock: Clock) -> impl Fn(&mut Value) + Send + Sync {
-    move |status| summary.borrow().describe(status, clock.wall())
+pub fn describer(summary: watch::Receiver<Summary>, clock: Clock) -> impl Fn(&mut Value, &Identity) + Send + Sync {
+    move |status, client| {
+        let summary = summary.borrow();
+        summary.describe(status, clock.wall());
+        if client.user == USER && client.in_group(MASTERS) {
+            summary.describe_to_member(status);
+        }
+    }
 }
 
-pub fn start(config: Config, summaries: watch::Sender<Summary>, server: &Server, pki: &Arc<Pki>, scope: &Scope) {
+/// Call it before any listener is served: a new member withholds its API from here on.
+pub fn start(
+    config: Config,
+    summaries: watch::Sender<Summary>,
+    server: &Server,
+    pki: &Arc<Pki>,
+    scope: &Scope,
+) -> anyhow::Result<()> {
     let client = kube::Client::new(server.in_process(Identity::api_server(), None), "default");
     let monitor = Monitor {
         server: server.clone(),
         client: Client::new(client, server.env().clone()).with_timeout(ANSWER_LIMIT),
         pki: Arc::clone(pki),
         silent: watch::Sender::default(),
+        gate: Gate::close(&config.data_dir, server)?,
         config,
     };
 
@@ -87,18 +109,20 @@ pub fn start(config: Config, summaries: watch::Sender<Summary>, server: &Server,
         api_ports::run(server.storage().store().clone(), monitor.silent.subscribe(), server.env().clock.clone());
     scope.spawn_until_cancelled("api-ports", ports);
     scope.spawn_until_cancelled("monitor", monitor.run(summaries, scope.clone()));
+    Ok(())
 }
 
 impl Monitor {
-    async fn run(self, summaries: watch::Sender<Summary>, scope: Scope) {
+    async fn run(mut self, summaries: watch::Sender<Summary>, scope: Scope) {
         let events = Recorder::core(self.client.clone(), "quorate-health").spawn("health-events", &scope);
         let (mut recorded, mut other_nodes, mut nodes_due) =
             (Vec::new(), BTreeMap::new(), self.server.env().clock.now());
         let mut claims = Survey::default();
         let mut claims_due = nodes_due;
+        let mut ages = Ages::default();
         loop {
             let status = self.server.storage().store().status();
-            let clock = &self.server.env().clock;
+            let clock = self.server.env().clock.clone();
             if clock.now() >= nodes_due {
                 let count;
                 (other_nodes, count) = self.other_nodes().await.unwrap_or((other_nodes, 0));
@@ -111,8 +135,14 @@ impl Monitor {
                 claims = survey;
                 claims_due = clock.now() + CLAIM_PERIOD * count;
             }
-            let summary = Facts { other_nodes: other_nodes.clone(), claims: claims.clone(), ..self.facts().await }
-                .summary(clock.wall());
+
+            let mut facts = Facts { other_nodes: other_nodes.clone(), claims: claims.clone(), ..self.facts().await };
+            facts.lasting_differences = ages.lasting(&facts.differences(), clock.now());
+            // The round after the gate has opened reports that, so it comes soon too.
+            let period = if self.gate.is_some() { WITHHELD_PERIOD } else { PERIOD };
+            self.follow_settings(&facts).await;
+
+            let summary = facts.summary(clock.wall());
             let leads = status.leader == Some(status.member) && self.server.ready();
             let current = summary.findings.iter().filter(|_| leads);
             for finding in current.clone().filter(|own| !recorded.contains(&own.identity())) {
@@ -122,7 +152,23 @@ impl Monitor {
             }
             recorded = current.map(findings::Finding::identity).collect();
             summaries.send_replace(summary);
-            self.server.env().clock.sleep(PERIOD).await;
+            self.server.env().clock.sleep(period).await;
+        }
+    }
+
+    /// The names come first, so that a new member serves them from its first request on.
+    async fn follow_settings(&mut self, facts: &Facts) {
+        let others = || facts.reports.iter().filter(|(name, _)| **name != facts.own);
+        let sans = others().map(|(name, report)| (name.as_str(), &report.tls_sans)).collect();
+        if let Err(error) = self.config.names.merge(&sans).await {
+            tracing::error!("cannot take over the other members' --tls-san: {error:#}");
+        }
+
+        let Some(own) = facts.reports.get(&facts.own) else { return };
+        if let Some(gate) = self.gate.take() {
+            let serving = others().filter(|(_, report)| !report.is_withheld);
+            let serving = serving.map(|(name, report)| (name.as_str(), &report.settings)).collect();
+            self.gate = gate.review(compare::judge(&facts.own, &own.settings, &serving)).await;
         }
     }
 
@@ -143,10 +189,13 @@ impl Monitor {
         let disk = disk.map(|own| [own.blocks_available(), own.blocks()].map(|count| count * own.fragment_size()));
         let expiring = self.server.expiring_certificates();
         let expiring = expiring.into_iter().map(|(user, at)| (user, at.as_second())).collect();
+        let settings = Arc::clone(&self.config.settings);
         let own = Report {
             version: self.config.version.to_owned(),
             disk,
-            settings: self.config.settings.clone(),
+            settings: blocking(move || settings.fingerprint()).await,
+            tls_sans: self.config.names.sans().clone(),
+            is_withheld: self.gate.is_some(),
             skew_ms: 0,
             expiring,
         };
@@ -176,7 +225,8 @@ impl Monitor {
     }
 
     async fn ask(&self, address: &str) -> anyhow::Result<Report> {
-        let leaf = self.pki.client(USER, Some(quorate_apiserver_pki::identity::NODES))?;
+        // Members must be able to compare their authorizers, whatever those allow.
+        let leaf = self.pki.client(USER, Some(MASTERS))?;
         let file = Kubeconfig::from_yaml(&kubeconfig::render(&self.pki, address, USER, &leaf))?;
         let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
         (config.proxy_url, config.default_retry) = (None, false);

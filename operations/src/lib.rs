@@ -1,5 +1,6 @@
 //! What an operator does with a cluster, and what a member does for its operator: upgrades, undo, migration from and to
-//! etcd, startup manifests, status and health warnings, kubeconfigs, the virtual IP, and the stand-in for envtest.
+//! etcd, startup manifests, status and health warnings, shared settings, kubeconfigs, the virtual IP, and the stand-in for
+//! envtest.
 //!
 //! Knows the store, the API server and the API's client. It knows no node, controller or hub, and parses no flags:
 //! the binary passes in options and an `Env`. Errors name the flag that the user has to change.
@@ -17,7 +18,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `backup_age`, `envtest`, `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `table`, `virtual_ip`
+//! 1. `backup_age`, `envtest`, `kubeconfig`, `manifests`, `migration`, `redact`, `rehearsal`, `settings`, `table`, `virtual_ip`
 //! 2. `volumes`
 //! 3. `health`, `status`, `undo`
 //! 4. `upgrade`
@@ -30,6 +31,7 @@ pub mod manifests;
 pub mod migration;
 pub mod redact;
 pub mod rehearsal;
+pub mod settings;
 pub mod status;
 pub mod table;
 pub mod undo;

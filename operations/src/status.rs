@@ -34,6 +34,9 @@ pub struct Status {
     /// What is wrong with where the members stand.
     #[serde(default)]
     warnings: Vec<String>,
+    /// The flags in which members differ, and have for longer than a step of a rolling change takes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lasting_differences: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     backups: Vec<Backup>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -429,6 +432,7 @@ mod tests {
             feature_level: 1,
             members,
             warnings: Vec::new(),
+            lasting_differences: Vec::new(),
             backups: Vec::new(),
             nearest_expiry: None,
             nodes: Some(vec![NodeLine { name: "node-1".to_owned(), zone: "z".to_owned(), ready: true }]),

@@ -11,6 +11,7 @@ use quorate_apiserver_auth::access::Access;
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_registry::Registry;
 use quorate_apiserver_registry::settings::Settings;
+use tokio::sync::watch;
 
 use crate::binding_guards::GuardMode;
 use crate::request::deadline;
@@ -34,8 +35,8 @@ pub struct ServerConfig {
     pub pki: Option<Arc<Pki>>,
     /// Whether the authority of `pki` takes the place of the one that the cluster was created with.
     pub replace_authority: bool,
-    /// What the serving certificate is for, beside the well-known names.
-    pub served_names: Vec<String>,
+    /// What the serving certificate is for, beside the well-known names. It follows the other members' names.
+    pub served_names: watch::Receiver<Vec<String>>,
     pub access: Access,
     /// What the process was told, for `/flagz`.
     pub flags: BTreeMap<String, String>,
@@ -83,7 +84,7 @@ impl Default for ServerConfig {
             plugins: Plugins::default(),
             pki: None,
             replace_authority: false,
-            served_names: Vec::new(),
+            served_names: watch::channel(Vec::new()).1,
             access: Access::default(),
             flags: BTreeMap::new(),
             cluster: Settings::default(),

@@ -69,8 +69,8 @@ pub(crate) async fn join(process: Option<&MemberProcess>, call: &mut Call) -> Re
     let settings = &server.settings().cluster;
     let client = pki.sign_node_client(&request.node, &request.client_csr).map_err(unsigned)?;
     let asker = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
-    let mut reserved =
-        Reserved::new(&server.settings().served_names, &server.storage().store().status().members, asker);
+    let served = server.settings().served_names.borrow().clone();
+    let mut reserved = Reserved::new(&served, &server.storage().store().status().members, asker);
     reserved.add_other_nodes(server.storage(), &request.node, &request.serving_csr, asker).await?;
     let proof = proof::Proof::gather(server, &request.node, &request.serving_csr, asker).await?;
     let free = |name: &Name<'_>| {
@@ -195,7 +195,7 @@ pub(crate) fn status(process: Option<&MemberProcess>, call: &Call) -> Result<Res
     }
     let mut answer = store_answer(call.server.storage().store());
     if let Some(process) = process {
-        (process.describe)(&mut answer);
+        (process.describe)(&mut answer, &call.identity);
     }
     Ok(respond::json(StatusCode::OK, &answer))
 }

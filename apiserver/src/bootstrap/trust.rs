@@ -24,10 +24,11 @@ pub(super) async fn keep(server: &Server, client: &Client) {
     let clock = &server.env().clock;
     loop {
         let members = live_members(server);
+        let served = server.settings().served_names.borrow().clone();
         for wanted in
             [objects::extension_authentication(server), objects::cluster_info(&server.settings().cluster, pki)]
         {
-            if let Err(status) = ensure(client, &wanted, &members, &server.settings().served_names).await {
+            if let Err(status) = ensure(client, &wanted, &members, &served).await {
                 tracing::warn!(%status, "the cluster's roots are not published");
             }
         }

@@ -20,6 +20,9 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
         _ => return cli,
     };
     (api.told, api.backup.continuous.given) = (told(&command, &matches), given(&command, &matches));
+    if let Some((server, (_, matches))) = command.find_subcommand("server").zip(matches.subcommand()) {
+        api.shared = crate::flags::sharing::shared(server, matches);
+    }
     cli
 }
 

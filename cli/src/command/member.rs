@@ -95,7 +95,7 @@ fn how_to_start(name: &str, address: &str, members: &[Member]) -> String {
     let listen = if address.parse::<SocketAddr>().is_ok() { address.to_owned() } else { format!("{any}:{port}") };
     let all: Vec<String> = members.iter().map(|member| format!("{}={}", member.name, member.peer_address)).collect();
     format!(
-        "give its machine a copy of the cluster's pki directory, and start it there with the flags of the others and\n  \
+        "give its machine a copy of the cluster's pki directory, and start it there with the flags and files of the others and\n  \
          quorate server --name {name} --listen-peer {listen} --join --initial-members {}\n",
         all.join(",")
     )

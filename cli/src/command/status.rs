@@ -16,7 +16,7 @@ use crate::flags::commands::{Output, Status as Flags};
 const HUB_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
-    let text = command::block_on(async {
+    let (text, differing) = command::block_on(async {
         let clock = Clock::real();
         let mut footer = "";
         let status = if flags.store.is_empty() {
@@ -26,7 +26,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
             }
             let status = ask(&client, &clock).await?;
             if !flags.can_lose.is_empty() {
-                return can_lose::answer(client, &status, &flags.can_lose, Env::real()).await;
+                return Ok((can_lose::answer(client, &status, &flags.can_lose, Env::real()).await?, Vec::new()));
             }
             if is_hub(client).await {
                 footer = "\nThis is a federation hub; `quorate federation status` shows its clusters.\n";
@@ -35,12 +35,20 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
         } else {
             flags.store.first(async |url| ask_member(&flags.store.client(url)?, &clock).await).await?
         };
-        Ok(match flags.client.output {
+        let text = match flags.client.output {
             Output::Json => serde_json::to_string_pretty(&status)? + "\n",
             Output::Text => render(&status) + footer,
-        })
+        };
+        Ok((text, status.lasting_differences))
     })?;
-    Ok(command::print(&text)?)
+
+    command::print(&text)?;
+    anyhow::ensure!(
+        differing.is_empty(),
+        "the members have differed in --{} for over a minute; finish the change on all of them, or undo it",
+        differing.join(", --")
+    );
+    Ok(())
 }
 
 async fn is_hub(client: kube::Client) -> bool {

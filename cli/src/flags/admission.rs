@@ -17,7 +17,7 @@ pub(crate) struct AdmissionFlags {
     /// PodTolerationRestriction, SchedulerName.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub enable_admission_plugins: Vec<String>,
-    /// Admission plugins to leave out, such as ServiceAccount; give all members the same.
+    /// Admission plugins to leave out, such as ServiceAccount.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub disable_admission_plugins: Vec<String>,
     /// An AdmissionConfiguration: the settings of plugins such as PodSecurity, and the credentials for webhooks.

@@ -92,10 +92,10 @@ pub(crate) struct ApiFlags {
     /// The API server's address; `up` also listens on the node's address, for its pods. Port 0 takes a free one.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
     pub listen: SocketAddr,
-    /// An unused IPv4 address of the members' LAN, at which the leader serves the API too; the same on all members.
+    /// An unused IPv4 address of the members' LAN, at which the leader serves the API too.
     #[arg(long, value_name = "ADDR", help_heading = "Networking")]
     pub virtual_ip: Option<std::net::Ipv4Addr>,
-    /// Further names or addresses for the serving certificate.
+    /// Further names or addresses for the serving certificates of all members.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub tls_san: Vec<String>,
     /// Address ranges that nodes get into their serving certificates without proof; for nodes that members cannot reach.
@@ -114,20 +114,20 @@ pub(crate) struct ApiFlags {
     /// The range of node ports, as FIRST-LAST or FIRST+COUNT. Existing Services keep their ports.
     #[arg(long, value_name = "PORTS", default_value = "30000-32767")]
     pub service_node_port_range: String,
-    /// Where LoadBalancer Services get their addresses; give every member the same value.
+    /// Where LoadBalancer Services get their addresses.
     #[arg(long, value_name = "SOURCE", value_enum, default_value = "none")]
     pub load_balancer: LoadBalancer,
-    /// Replace a zone's pods as soon as all its nodes are unreachable, not five minutes later; the same on all members.
+    /// Replace a zone's pods as soon as all its nodes are unreachable, not five minutes later.
     #[arg(long)]
     pub zone_failover: bool,
-    /// How long a node may be silent before it counts as unreachable, at least 20s; the same on all members.
+    /// How long a node may be silent before it counts as unreachable, at least 20s.
     #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = crate::flags::node_pods::node_grace)]
     pub node_monitor_grace_period: std::time::Duration,
-    /// Never detach a disk from a node that is not ready, unless it has the out-of-service taint; the same on all members.
+    /// Never detach a disk from a node that is not ready, unless it has the out-of-service taint.
     #[arg(long)]
     pub disable_force_detach_on_timeout: bool,
     /// The range of pod addresses, fixed for the cluster's life. An IPv6 range alone makes the cluster IPv6-only; after an
-    /// IPv4 range and a comma, it makes the nodes that register from then on dual-stack. Give every member the same value.
+    /// IPv4 range and a comma, it makes the nodes that register from then on dual-stack.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: String,
     /// The prefix length of each node's part of the IPv4 range of --cluster-cidr, fixed for the cluster's life. The defaults allow 256 nodes, until `quorate pod-ranges add`.
@@ -146,13 +146,13 @@ pub(crate) struct ApiFlags {
     /// Serve PodGroup and Workload (scheduling.k8s.io/v1beta1), and schedule gangs.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub pod_groups: bool,
-    /// What happens to a binding that breaks required anti-affinity or hard topology spread; give every member the same value.
+    /// What happens to a binding that breaks required anti-affinity or hard topology spread.
     #[arg(long, value_name = "MODE", value_enum, default_value = "enforce")]
     pub binding_guards: BindingGuards,
     /// Parts to leave out, so that upstream's can take their place; routes are those from this member to pods and Services.
     #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
     pub without: Vec<Part>,
-    /// The controllers to run, as in garbage-collector,namespace or *,-cronjob; the same on all members [default: all].
+    /// The controllers to run, as in garbage-collector,namespace or *,-cronjob [default: all].
     #[arg(long, value_name = "NAMES", value_parser = quorate_controllers::Selection::parse)]
     pub controllers: Option<quorate_controllers::Selection>,
     #[command(flatten)]
@@ -181,6 +181,9 @@ pub(crate) struct ApiFlags {
     /// All flags of the command with their values.
     #[arg(skip)]
     pub told: std::collections::BTreeMap<String, String>,
+    /// Those of them that are the cluster's.
+    #[arg(skip)]
+    pub shared: Vec<quorate_operations::settings::Flag>,
     #[command(flatten)]
     pub access: crate::flags::access::AccessFlags,
     #[command(flatten)]
@@ -232,7 +235,7 @@ pub(crate) struct Server {
     /// Vote and keep the log, but serve no API and run no controllers: for a third zone beside two with full members.
     #[arg(long, requires = "initial_members")]
     pub witness: bool,
-    /// Replace a member that has been dead this long by a learner that has caught up; the same on all members.
+    /// Replace a member that has been dead this long by a learner that has caught up.
     #[arg(long, value_name = "DURATION", value_parser = crate::flags::duration)]
     pub replace_dead_after: Option<std::time::Duration>,
     #[command(flatten)]
@@ -454,13 +457,13 @@ pub(crate) enum Member {
         #[arg(long)]
         learner: bool,
     },
-    /// Print a token with which one machine can join as a member within an hour. It hands out the keys of the CAs.
+    /// Print a token with which one machine can join as a member within an hour. It hands out the keys of the CAs and the cluster's configuration files.
     Token {
         /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
         #[arg(long, value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
     },
-    /// On the new machine: add it as a member, and write its PKI and its flags.
+    /// On the new machine: add it as a member, and write the cluster's PKI, flags and files.
     Join(Box<MemberJoin>),
     /// Give a learner that has caught up its vote.
     Promote {

@@ -11,7 +11,7 @@ use crate::flags::commands::{ApiFlags, Part, is_without};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SchedulerFlags {
-    /// A KubeSchedulerConfiguration whose profiles name the schedulers and their scoring; the same on all members.
+    /// A KubeSchedulerConfiguration whose profiles name the schedulers and their scoring.
     #[arg(long, value_name = "FILE")]
     pub scheduler_config: Option<PathBuf>,
 }

@@ -24,7 +24,7 @@ use crate::flags::commands::ApiFlags;
 use crate::flags::tilde;
 
 /// Flags that describe one machine or one start, and so do not carry over to a restored cluster.
-pub(super) const OF_THE_MEMBER: [&str; 19] = [
+const OF_THE_MEMBER: [&str; 19] = [
     "advertise",
     "allow-upgrades",
     "config",
@@ -57,7 +57,7 @@ const NOTICES_MAX: usize = 64;
 const WRAPPING_FILES: [&str; 2] = ["peer-ca.key", "peer-ca.next.key"];
 
 /// Whether a flag concerns only the bucket, so that one member's value serves the whole cluster.
-pub(crate) fn is_of_bucket(flag: &str) -> bool {
+fn is_of_bucket(flag: &str) -> bool {
     ["backup-keep-", "backup-upload-", "backup-url", "recovery-key-", "s3-"].iter().any(|start| flag.starts_with(start))
 }
 

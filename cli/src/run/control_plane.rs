@@ -20,9 +20,11 @@ use quorate_apiserver_services::{Services, resource_metrics};
 use quorate_apiserver_storage::Storage;
 use quorate_env::{Env, Scope};
 use quorate_node_network::network::reach;
-use quorate_operations::health::Summary;
 use quorate_operations::health::metrics::Member;
+use quorate_operations::health::{self as monitor, Summary};
 use quorate_operations::migration::first_start;
+use quorate_operations::settings::gate;
+use quorate_operations::settings::names::{OwnNames, ServedNames};
 use quorate_operations::upgrade::{self, Machine, OwnNode};
 use quorate_operations::virtual_ip::VirtualIp;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
@@ -202,11 +204,12 @@ impl ControlPlane {
         flags::tls_sans(&flags.tls_san)?;
         let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;
-        default_paths::create_private_dir(&membership.data_dir)?;
+        prepare_data_dir(&membership)?;
         let virtual_ip = flags.virtual_ip.map(VirtualIp::open).transpose()?;
         let (listeners, for_etcd) = (bind(&membership.listen, virtual_ip.as_ref()).await?, flags.etcd.bind().await?);
         let pki = Arc::new(open_pki(flags, &membership, env)?);
         let backups = backups::config(flags, &membership.data_dir, pki.dir())?;
+        let names = ServedNames::open(own_names(flags, &membership, &cluster), &membership.data_dir, &pki)?;
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
         let keyring = Keyring::open(flags.at_rest.settings(), &membership.data_dir, env).await?;
         let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
@@ -225,7 +228,7 @@ impl ControlPlane {
         let config = ServerConfig {
             plugins,
             pki: Some(Arc::clone(&pki)),
-            served_names: served_names(flags, &membership),
+            served_names: names.subscribe(),
             cluster: cluster.clone(),
             metrics: metrics.clone(),
             audit,
@@ -237,9 +240,10 @@ impl ControlPlane {
         let hub = flags.hub.then(|| HubRoutes::new(&store, &pki, env));
         let volume_backups = (!flags.hub).then(|| VolumeBackups::new(backups.offsite(), &membership.data_dir));
         let mount = hub.as_ref().map(|hub| hub.mount(&pki)).or_else(|| Some(volume_backups.as_ref()?.mount(&pki)));
+        let (tls, monitored) = (names.tls(), health::config(flags, &membership.data_dir, &pki, names));
         let (summaries, summary) = watch::channel(Summary::default());
         let services = Services {
-            process: Some(health::process(flags, &pki, summary, env.clock.clone())),
+            process: Some(health::process(&monitored, &pki, summary, env.clock.clone())),
             history: Some(backups::history(backups)),
             upgrades: upgrades
                 .map(|own| upgrade::member::handler(store.clone(), env.clock.clone(), own.machine, own.own_node)),
@@ -257,10 +261,10 @@ impl ControlPlane {
             resource_metrics::grant_readers(&server, &api);
         }
         notices.record(&server);
-        start_monitoring(flags, &server, &pki, &membership.data_dir, summaries, &api)?;
+        start_monitoring(flags, &server, &pki, monitored, summaries, &api)?;
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
-        serve(&server, &pki, &cluster, &server.settings().served_names, listeners, &serving)?;
+        serve(&server, &tls, listeners, &serving);
         virtual_ip.map_or(Ok(()), |own| own.follow(&store, env, &api))?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
         let leader = leader_parts::start(flags, &server, &pki, metrics, hub, volume_backups)?;
@@ -392,7 +396,7 @@ fn start_monitoring(
     flags: &ApiFlags,
     server: &Server,
     pki: &Arc<Pki>,
-    data_dir: &Path,
+    config: monitor::Config,
     summaries: watch::Sender<Summary>,
     scope: &Scope,
 ) -> anyhow::Result<()> {
@@ -400,11 +404,11 @@ fn start_monitoring(
     let member = Member {
         store: server.storage().store().clone(),
         pki: Arc::clone(pki),
-        data_dir: data_dir.to_owned(),
+        data_dir: config.data_dir.clone(),
         snapshot_interval: flags.backup.directories.schedule()?.map(|own| own.every),
         health: summaries.subscribe(),
     };
-    health::start(flags, server, pki, data_dir, summaries, scope);
+    monitor::start(config, summaries, server, pki, scope)?;
     Ok(member.register(&server.settings().metrics, scope)?)
 }
 
@@ -467,10 +471,23 @@ fn pki_dir(flags: &ApiFlags, membership: &Membership) -> PathBuf {
     flags.pki_dir.clone().unwrap_or_else(|| membership.data_dir.join("pki"))
 }
 
+fn prepare_data_dir(membership: &Membership) -> anyhow::Result<()> {
+    default_paths::create_private_dir(&membership.data_dir)?;
+
+    let has_others = membership.joins || membership.initial_members.len() > 1;
+    if has_others && is_empty(&membership.data_dir.join("store")) {
+        gate::mark_new_member(&membership.data_dir)?;
+    }
+    Ok(())
+}
+
+fn is_empty(dir: &Path) -> bool {
+    std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
+}
+
 /// A cluster whose authorities are gone does not get new ones unasked: everybody trusts the old ones.
 fn check_pki_is_there(flags: &ApiFlags, membership: &Membership) -> anyhow::Result<()> {
     let (pki, store) = (pki_dir(flags, membership), membership.data_dir.join("store"));
-    let is_empty = |dir: &Path| std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none());
     if flags.replace_pki || !is_empty(&pki) || is_empty(&store) {
         return Ok(());
     }
@@ -587,32 +604,27 @@ fn host_of(address: &str) -> String {
 }
 
 /// The names and addresses that the serving certificate is for, beside the well-known ones.
-fn served_names(flags: &ApiFlags, membership: &Membership) -> Vec<String> {
+fn own_names(flags: &ApiFlags, membership: &Membership, cluster: &Settings) -> OwnNames {
     let mut names: Vec<String> = membership.listen.iter().map(|address| address.ip().to_string()).collect();
     names.push(membership.advertise.ip().to_string());
     names.push(membership.name.clone());
     let domain = cluster_domain(&flags.cluster_domain).ok().filter(|own| *own != Settings::default().cluster_domain);
     names.extend(domain.map(|domain| format!("kubernetes.default.svc.{domain}")));
     names.extend(flags.virtual_ip.map(|address| address.to_string()));
-    names.extend(flags.tls_san.iter().cloned());
-    names.sort();
-    names.dedup();
-    names
+
+    OwnNames {
+        member: membership.name.clone(),
+        addresses: names,
+        tls_sans: flags.tls_san.clone(),
+        service_ip: cluster.api_service_ip(),
+    }
 }
 
-fn serve(
-    server: &Server,
-    pki: &Arc<Pki>,
-    cluster: &Settings,
-    names: &[String],
-    listeners: Vec<TcpListener>,
-    scope: &Scope,
-) -> anyhow::Result<()> {
+fn serve(server: &Server, tls: &rustls::ServerConfig, listeners: Vec<TcpListener>, scope: &Scope) {
     for listener in listeners {
-        let (server, tls) = (server.clone(), pki.server_config(names, cluster.api_service_ip())?);
+        let (server, tls) = (server.clone(), tls.clone());
         scope.spawn("listener", async move { server.serve(listener, tls).await });
     }
-    Ok(())
 }
 
 #[cfg(test)]

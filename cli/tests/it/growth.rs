@@ -82,11 +82,11 @@ fn one_member_grows_to_three_by_tokens() {
     let mistyped =
         format!("member join --server {api} --token {token} --name b --data-dir b-dir --peer 203.0.113.7:2380");
     assert!(refusal(place.run(&mistyped)).contains("--peer 203.0.113.7:2380: this machine does not have that address"));
-    assert!(said(join("b", token)).contains("also has --log-level, --without;"));
+    assert!(said(join("b", token)).starts_with("member b is added; start it with"));
     let invitation = token.rsplit('.').next().unwrap();
     assert!(refusal(join("c", &format!("{of_node}.{invitation}"))).contains("used up"));
 
-    let _b = place.start("server --config b-dir/server.yaml --without scheduler,controllers");
+    let _b = place.start("server --config b-dir/server.yaml");
     let voters = |count: usize| {
         let members = || serde_json::from_str::<Vec<Value>>(&place.output("member list -o json")).unwrap_or_default();
         await_true(
@@ -99,8 +99,14 @@ fn one_member_grows_to_three_by_tokens() {
     voters(2);
     place.await_output("status --can-lose b", "1 of 2 voting members would be left, which is no quorum");
     said(join("c", said(place.run("member token")).trim()));
-    let c = place.start("server --config c-dir/server.yaml --without scheduler,controllers --zone-failover");
+    let other = "server --config c-dir/server.yaml --zone-failover";
+    let withheld = Running::start(place.run(other));
+    withheld.says("withholds its API: --zone-failover differs between members");
     voters(3);
+    drop(withheld);
+    drop(place.start("server --config c-dir/server.yaml"));
+    // A member that has served once does so with any settings.
+    let c = place.start(other);
     place.await_output("status --can-lose member/b", "yes: the cluster can lose member/b");
     place.await_output("status", r#"warning: --zone-failover differs between members: "false" on a, b; "true" on c"#);
     assert!(place.output("status").contains("\nnearest expiry: the CA "));

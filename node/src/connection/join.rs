@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use quorate_env::Env;
 
-pub use self::ask::post;
+pub use self::ask::{ANSWER_MAX_BYTES, post};
 use self::ask::{Credential, FirstContact};
 pub use self::grant::{ClusterNetwork, Leaf, ServerTls};
 pub use self::membership::Membership;

@@ -6,6 +6,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::backup_age::Survey;
+use crate::settings::names::Sans;
+use crate::settings::{Fingerprint, compare};
 
 pub(crate) const REASONS: [&str; 8] =
     [EXPIRING, DISK, SKEW, VERSIONS, UNFINISHED, SETTINGS, CLUSTER_LOST, VOLUME_BACKUP];
@@ -31,7 +33,10 @@ pub(super) struct Report {
     pub(super) version: String,
     /// The free and the total bytes of its data directory's file system.
     pub(super) disk: Option<[u64; 2]>,
-    pub(super) settings: BTreeMap<String, String>,
+    pub(super) settings: Fingerprint,
+    pub(super) tls_sans: Sans,
+    /// It is new, and does not have the cluster's settings.
+    pub(super) is_withheld: bool,
     /// How far its clock is at least ahead of this member's.
     pub(super) skew_ms: i64,
     /// The users whose client certificates are in their last month, with the Unix second of their expiry.
@@ -59,6 +64,8 @@ pub(super) struct Facts {
     pub(super) other_nodes: BTreeMap<String, Vec<String>>,
     pub(super) is_level_held: bool,
     pub(super) claims: Survey,
+    /// By flag.
+    pub(super) lasting_differences: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -82,7 +89,12 @@ impl Report {
         Some(Self {
             version: own["version"].as_str()?.to_owned(),
             disk: serde_json::from_value(own["disk"].clone()).ok(),
-            settings: serde_json::from_value(own["settings"].clone()).unwrap_or_default(),
+            settings: Fingerprint {
+                values: serde_json::from_value(own["settings"].clone()).unwrap_or_default(),
+                digests: serde_json::from_value(own["digests"].clone()).unwrap_or_default(),
+            },
+            tls_sans: serde_json::from_value(own["tlsSans"].clone()).unwrap_or_default(),
+            is_withheld: own["withheld"] == true,
             expiring: serde_json::from_value(own["expiring"].clone()).unwrap_or_default(),
             skew_ms: time.saturating_sub(time.max(sent).min(answered)),
         })
@@ -138,10 +150,8 @@ impl Facts {
                 );
             }
         }
-        for flag in self.reports.get(&self.own).into_iter().flat_map(|own| own.settings.keys()) {
-            if let Some(each) = self.differing(|report| report.settings.get(flag)) {
-                find(SETTINGS, flag, format!("--{flag} differs between members: {each}; give all the same value"));
-            }
+        for (flag, message) in self.differences() {
+            find(SETTINGS, &flag, message);
         }
         for (name, why) in self.lost_clusters.iter().take(MAX_NAMED) {
             find(CLUSTER_LOST, name, format!("member cluster {name} is not ready: {why}"));
@@ -153,6 +163,11 @@ impl Facts {
             find(VOLUME_BACKUP, "", warning);
         }
         Summary { facts: self, findings }
+    }
+
+    /// Each flag in which the members differ, with its message.
+    pub(super) fn differences(&self) -> Vec<(String, String)> {
+        compare::differences(&self.reports.iter().map(|(name, report)| (name.as_str(), &report.settings)).collect())
     }
 
     fn of_upgrades(&self) -> Vec<Finding> {
@@ -195,10 +210,11 @@ impl Summary {
         let Facts { own, reports, expiries, .. } = &self.facts;
         status["own"] = json!(reports.get(own).map(|own| {
             json!({
-                "version": own.version, "timeMs": now.as_millisecond(), "disk": own.disk, "settings": own.settings,
-                "expiring": own.expiring,
+                "version": own.version, "timeMs": now.as_millisecond(), "disk": own.disk,
+                "settings": own.settings.values, "expiring": own.expiring,
             })
         }));
+        status["lastingDifferences"] = json!(self.facts.lasting_differences);
         let nearest = expiries.iter().min_by_key(|own| own.at);
         status["nearestExpiry"] = json!(nearest.map(|own| json!({"what": own.what, "at": own.at.to_string()})));
         if let Some(overview) = self.facts.claims.overview(now) {
@@ -216,6 +232,15 @@ impl Summary {
             warnings.extend(self.findings.iter().map(|finding| json!(finding.message)));
         }
     }
+
+    /// Adds what only the other members get.
+    pub(super) fn describe_to_member(&self, status: &mut Value) {
+        let Some(own) = self.facts.reports.get(&self.facts.own) else { return };
+
+        status["own"]["digests"] = json!(own.settings.digests);
+        status["own"]["tlsSans"] = json!(own.tls_sans);
+        status["own"]["withheld"] = own.is_withheld.into();
+    }
 }
 
 #[cfg(test)]
@@ -225,7 +250,7 @@ mod tests {
     const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
     fn after(change: impl FnOnce(&mut Facts)) -> Vec<String> {
-        let settings = BTreeMap::from([("hub".to_owned(), "false".to_owned())]);
+        let settings = Fingerprint { values: [("hub".into(), "false".into())].into(), ..Fingerprint::default() };
         let report = Report { version: "1".to_owned(), disk: Some([11 << 30, 1 << 40]), settings, ..Report::default() };
         let reports = ["a", "b"].map(|name| (name.to_owned(), report.clone())).into();
         let mut facts = Facts { own: "a".to_owned(), reports, ..Facts::default() };
@@ -242,7 +267,10 @@ mod tests {
         assert_eq!(of_b(|_| {}), "");
         assert!(of_b(|b| b.disk = Some([9 << 30, 1 << 40])).starts_with("member b has 9663 MB"));
         assert!(of_b(|b| b.skew_ms = -61_000).starts_with("the clock of member b is 61 s behind that of a"));
-        assert!(of_b(|b| b.settings.extend([("hub".into(), "true".into())])).contains(r#""false" on a; "true" on b"#));
+        assert!(
+            of_b(|b| b.settings.values.extend([("hub".into(), "true".into())]))
+                .contains(r#""false" on a; "true" on b"#)
+        );
         let differing = of_b(|b| b.version = "2".to_owned());
         assert_eq!(differing, r#"the members' versions differ: "1" on a; "2" on b; finish the upgrade, or go back"#);
     }

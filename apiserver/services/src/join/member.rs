@@ -10,6 +10,7 @@ use quorate_api::quorate::join::MemberRequest;
 use quorate_api::status::Status;
 use quorate_api::validate;
 use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::call::Call;
 use quorate_apiserver_server::respond;
 use serde_json::{Value, json};
@@ -17,17 +18,19 @@ use serde_json::{Value, json};
 use super::invitation::Claim;
 use crate::membership;
 
+type Describe = dyn Fn(&mut Value, &Identity) + Send + Sync;
+
 /// What only the process around the API server knows of its member.
 #[derive(Clone)]
 pub struct MemberProcess {
-    pub(super) describe: Arc<dyn Fn(&mut Value) + Send + Sync>,
+    pub(super) describe: Arc<Describe>,
     setup: Arc<dyn Fn() -> Result<Value, String> + Send + Sync>,
 }
 
 impl MemberProcess {
-    /// `describe` adds to the answer of the status route. `setup` gives what a new member needs, and may block.
+    /// `describe` adds to a client's answer of the status route. `setup` gives what a new member needs, and may block.
     pub fn new(
-        describe: impl Fn(&mut Value) + Send + Sync + 'static,
+        describe: impl Fn(&mut Value, &Identity) + Send + Sync + 'static,
         setup: impl Fn() -> Result<Value, String> + Send + Sync + 'static,
     ) -> Self {
         Self { describe: Arc::new(describe), setup: Arc::new(setup) }

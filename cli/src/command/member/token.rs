@@ -1,9 +1,8 @@
-//! `quorate member token` and `quorate member join`: a new member gets the PKI and the shared flags by one token.
+//! `quorate member token` and `quorate member join`: a new member gets the PKI and the cluster's settings by one token.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -14,12 +13,13 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_pki::{self as pki, write_private};
 use quorate_env::Env;
 use quorate_node::connection::join::{self, JoinError};
+use quorate_operations::settings::Handover;
 use quorate_reflector::client::{items, text};
 use serde_json::{Value, json};
 
 use crate::command;
 use crate::flags::commands::{Client, MemberJoin};
-use crate::flags::{self, default_paths};
+use crate::flags::{self, default_paths, sharing};
 
 /// That of the invitation in the store.
 const LIFETIME: Duration = Duration::from_secs(3600);
@@ -62,7 +62,7 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
     flags.listen.map_or(Ok(()), |listen| own_address("--listen", listen))?;
     let data_dir = std::path::absolute(default_paths::data_dir(flags.data_dir.as_deref())?)?;
     let out = flags.out.clone().unwrap_or_else(|| data_dir.join("server.yaml"));
-    for taken in [data_dir.join("store"), data_dir.join("pki"), out.clone()] {
+    for taken in [data_dir.join("store"), data_dir.join("pki"), data_dir.join(Handover::DIRECTORY), out.clone()] {
         ensure!(!taken.exists(), "{} exists; remove it, or choose another --data-dir or --out", taken.display());
     }
     default_paths::create_private_dir(&data_dir)?;
@@ -89,16 +89,21 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
         "name": name, "zone": flags.zone, "data-dir": data_dir, "listen-peer": flags.peer,
         "listen": flags.listen.unwrap_or_else(|| SocketAddr::new(flags.peer.ip(), port)),
     });
-    save(&answer, &own, &data_dir.join("pki"), &out, env)
+    save(&answer, &own, &data_dir, &out, env)
         .with_context(|| format!("member {name} is added, but not set up; join again with a new token"))?;
-    let others: Vec<String> =
-        items(&answer, "/setup/otherFlags").iter().map(|own| format!("--{}", text(own, ""))).collect();
-    let others = if others.is_empty() {
-        String::new()
-    } else {
-        format!("{server} also has {}; add what applies here\n", others.join(", "))
-    };
-    Ok(format!("{others}member {name} is added; start it with\n  quorate server --config {}\n", out.display()))
+    let missing = missing_flags(&answer, &server);
+    Ok(format!("{missing}member {name} is added; start it with\n  quorate server --config {}\n", out.display()))
+}
+
+/// A member of 0.3.0 hands over only some flags, and names the rest.
+fn missing_flags(answer: &Value, server: &str) -> String {
+    let names = items(answer, "/setup/otherFlags").iter().map(|name| text(name, ""));
+    let flags: Vec<String> = names.filter(|name| !sharing::is_local(name)).map(|name| format!("--{name}")).collect();
+    if flags.is_empty() {
+        return String::new();
+    }
+
+    format!("{server} runs an older release, which does not hand over {}; add them to the command\n", flags.join(", "))
 }
 
 /// Checked before the token is spent on a member that could never start.
@@ -110,13 +115,16 @@ fn own_address(flag: &str, address: SocketAddr) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn save(answer: &Value, own: &Value, pki_dir: &Path, out: &Path, env: &Env) -> anyhow::Result<()> {
-    let partial = pki_dir.with_extension("partial");
+fn save(answer: &Value, own: &Value, data_dir: &Path, out: &Path, env: &Env) -> anyhow::Result<()> {
+    let handover: Handover = serde_json::from_value(answer["setup"].clone())?;
+    ensure!(!handover.pki.is_empty(), "the answer has no PKI");
+    let shared = json!(handover.install(data_dir, &env.random)?);
+
+    let partial = data_dir.join("pki.partial");
     default_paths::create_private_dir(&partial)?;
-    let files: BTreeMap<PathBuf, String> = serde_json::from_value(answer["setup"]["pki"].clone())?;
-    for (name, content) in &files {
+    for (name, content) in &handover.pki {
         write_private(
-            &partial.join(name.file_name().context("a file of the PKI has no name")?),
+            &partial.join(Path::new(name).file_name().context("a file of the PKI has no name")?),
             content.as_bytes(),
             env,
         )?;
@@ -124,9 +132,9 @@ fn save(answer: &Value, own: &Value, pki_dir: &Path, out: &Path, env: &Env) -> a
     let members =
         items(answer, "/members").iter().map(|own| format!("{}={}", text(own, "/name"), text(own, "/peerAddress")));
     let membership = json!({"join": true, "initial-members": members.collect::<Vec<_>>()});
-    let all = [own, &membership, &answer["setup"]["flags"]].into_iter().filter_map(Value::as_object).flatten();
+    let all = [own, &membership, &shared].into_iter().filter_map(Value::as_object).flatten();
     // JSON values are YAML too.
     let lines: Vec<String> = all.map(|(name, value)| format!("{name}: {value}\n")).collect();
     write_private(out, lines.concat().as_bytes(), env)?;
-    Ok(quorate_env::durable::rename(&partial, pki_dir)?)
+    Ok(quorate_env::durable::rename(&partial, &data_dir.join("pki"))?)
 }

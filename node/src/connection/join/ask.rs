@@ -28,7 +28,8 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 const CONTACT_LIMIT: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-const ANSWER_MAX_BYTES: usize = 1 << 20;
+/// A new member's answer holds the cluster's configuration files.
+pub const ANSWER_MAX_BYTES: usize = 8 << 20;
 /// In a member's refusal of a revoked certificate. Any other 403, such as a webhook's, must not end the agent.
 const REVOKED: &str = "was deleted after its certificate was issued";
 
