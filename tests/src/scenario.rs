@@ -21,6 +21,9 @@ pub fn further(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
         ("the leader ends in order and hands over", ending::stop_leader),
         ("a member and a witness join, and are removed", membership::come_and_go),
     ];
+    if std::env::args().any(|word| word == "--long") {
+        all.push(("settings: all members are replaced in turn", membership::replace_all));
+    }
     if runtime == Runtime::Containerd {
         all.extend(network::SCENARIOS);
         // `make test` loses a zone in tests/zone_loss.py; this form waits as long again, and checks watches too.

@@ -16,6 +16,13 @@ fn good_and_hostile_clients_are_told_what_upstream_tells_them() {
 }
 
 #[test]
+fn a_replaced_member_answers_as_the_others_do() {
+    let mut script = Command::new("python3");
+    script.args(["-B", "../tests/identity/replacement.py"]).arg(quorate("").get_program());
+    assert_eq!(said(script), "a was replaced by b\n");
+}
+
+#[test]
 fn a_member_does_not_start_with_what_would_let_more_in_than_was_meant() {
     let home = tempfile::tempdir().unwrap();
     let refused = |flag: &str| {

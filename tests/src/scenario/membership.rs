@@ -1,11 +1,13 @@
 //! Members come and go by `quorate member`, each a process of its own.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use quorate_demo::cluster::{Cluster, Member};
 use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::run;
 
 /// To catch up, or to be told, on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -54,4 +56,13 @@ pub(crate) fn come_and_go(cluster: &mut Cluster) -> Result<()> {
     let witness = add(cluster, &["--witness"])?;
     await_true("the witness to vote", DEADLINE, || is(cluster, "d", "witness"))?;
     remove(cluster, witness)
+}
+
+/// The script starts members of its own, since they need settings that the other scenarios must not have.
+pub(crate) fn replace_all(cluster: &mut Cluster) -> Result<()> {
+    let mut script = Command::new("python3");
+    script.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/identity/replacement.py")]);
+    script.arg(&cluster.tools.quorate).arg("--long");
+
+    run(script).map(drop)
 }
