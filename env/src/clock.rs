@@ -2,12 +2,15 @@
 #![expect(clippy::disallowed_methods, reason = "this module is the seam that the ban points to")]
 
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 pub use tokio::time::Instant;
+
+/// Two wall clocks agree if they differ by no more than this.
+pub const SKEW_TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 
 /// The future did not finish in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +19,11 @@ pub struct Elapsed(pub Duration);
 
 /// A source of time. Monotonic time is tokio's, so that tests and the simulation can pause it.
 #[derive(Clone, Debug)]
-pub struct Clock(Source);
+pub struct Clock {
+    source: Source,
+    /// See [`Clock::set_agreed`]; with the instant at which it was set.
+    agreed: Arc<RwLock<Option<(Timestamp, Instant)>>>,
+}
 
 #[derive(Clone, Debug)]
 enum Source {
@@ -31,17 +38,18 @@ enum Source {
 
 impl Clock {
     pub fn real() -> Self {
-        Self(Source::Real)
+        Self { source: Source::Real, agreed: Arc::default() }
     }
 
     /// A wall clock that reads `start` now and advances with tokio's (paused) time only.
     pub fn simulated(start: Timestamp) -> Self {
-        Self(Source::Simulated { start, origin: Instant::now(), offset: Arc::default() })
+        let source = Source::Simulated { start, origin: Instant::now(), offset: Arc::default() };
+        Self { source, agreed: Arc::default() }
     }
 
     /// Set a simulated wall clock, and its clones, so many milliseconds ahead of what it would show, or behind.
     pub fn set_offset(&self, milliseconds: i64) {
-        if let Source::Simulated { offset, .. } = &self.0 {
+        if let Source::Simulated { offset, .. } = &self.source {
             offset.store(milliseconds, Ordering::Relaxed);
         }
     }
@@ -50,8 +58,23 @@ impl Clock {
         Instant::now()
     }
 
+    /// Gives this clock and its clones the present time as a cluster's members agree on it, or takes that back.
+    pub fn set_agreed(&self, time: Option<Timestamp>) {
+        *self.agreed.write().unwrap_or_else(PoisonError::into_inner) = time.map(|time| (time, Instant::now()));
+    }
+
+    /// The machine's time, unless that differs from the agreed time as the monotonic clock has carried it on.
     pub fn wall(&self) -> Timestamp {
-        match &self.0 {
+        let machine = self.machine_wall();
+        let agreed = *self.agreed.read().unwrap_or_else(PoisonError::into_inner);
+
+        let carried = agreed.and_then(|(time, since)| time.checked_add(since.elapsed()).ok());
+        carried.filter(|time| time.duration_since(machine).abs() > SKEW_TOLERANCE).unwrap_or(machine)
+    }
+
+    /// The machine's time, right or wrong. It is only for comparing clocks.
+    pub fn machine_wall(&self) -> Timestamp {
+        match &self.source {
             Source::Real => Timestamp::now(),
             Source::Simulated { start, origin, offset } => {
                 let passed = SignedDuration::try_from(origin.elapsed()).unwrap_or(SignedDuration::MAX);
@@ -93,6 +116,21 @@ mod tests {
         assert_eq!(clock.wall().to_string(), "2026-01-01T00:01:30Z");
         clock.clone().set_offset(-60_000);
         assert_eq!(clock.wall().to_string(), "2026-01-01T00:00:30Z");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_agreed_time_outlasts_a_step_of_the_machine() {
+        let clock = Clock::simulated(Timestamp::UNIX_EPOCH);
+        let seconds = || [clock.wall(), clock.machine_wall()].map(Timestamp::as_second);
+        clock.clone().set_agreed(Some(Timestamp::UNIX_EPOCH));
+        clock.sleep(Duration::from_secs(10)).await;
+
+        clock.set_offset(1000);
+        assert_eq!(seconds(), [11, 11]);
+        clock.set_offset(60_000);
+        assert_eq!(seconds(), [10, 70]);
+        clock.set_agreed(None);
+        assert_eq!(seconds(), [70, 70]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -79,7 +79,7 @@ struct Monitor {
 pub fn describer(summary: watch::Receiver<Summary>, clock: Clock) -> impl Fn(&mut Value, &Identity) + Send + Sync {
     move |status, client| {
         let summary = summary.borrow();
-        summary.describe(status, clock.wall());
+        summary.describe(status, clock.machine_wall());
         if client.user == USER && client.in_group(MASTERS) {
             summary.describe_to_member(status);
         }
@@ -232,9 +232,10 @@ impl Monitor {
         (config.proxy_url, config.default_retry) = (None, false);
         let client = Client::new(kube::Client::try_from(config)?, self.server.env().clone()).with_timeout(ANSWER_LIMIT);
         let clock = &self.server.env().clock;
-        let sent = clock.wall().as_millisecond();
+        let sent = clock.machine_wall().as_millisecond();
         let status = client.get(STATUS_PATH).await?.unwrap_or_default();
-        Report::read(&status, sent, clock.wall().as_millisecond()).ok_or_else(|| anyhow::anyhow!("it is starting"))
+        Report::read(&status, sent, clock.machine_wall().as_millisecond())
+            .ok_or_else(|| anyhow::anyhow!("it is starting"))
     }
 
     fn ca_expiries(&self) -> Vec<Expiry> {

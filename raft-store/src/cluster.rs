@@ -1,6 +1,7 @@
 //! The members: how they bootstrap a cluster, join and leave it, reach each other, elect a leader, and commit and read through it.
 
 pub(crate) mod bootstrap;
+pub(crate) mod clocks;
 pub(crate) mod commit;
 pub(crate) mod election;
 pub(crate) mod group;

@@ -31,6 +31,7 @@
 //!   `tests/it/full_disk.rs`);
 //! - a leader that completes no work is replaced if another member could commit, and only then (`background::watchdog`,
 //!   `succession`, `tests/it/partial_faults.rs`, `slow_disk.rs`);
+//! - one wrong clock among the voters expires nothing (`cluster::clocks`, `tests/it/clocks.rs`);
 //! - a directory of the format before opens and goes on (`tests/it/golden.rs`);
 //! - members whose states differ are found by the `state::hash`, and one that differs from the majority stops serving (`fence`,
 //!   `tests/it/integrity.rs`);

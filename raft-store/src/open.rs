@@ -18,6 +18,7 @@ use crate::background::readiness::Readiness;
 use crate::background::{fenced, space};
 use crate::backup::Survivor;
 use crate::cluster::bootstrap::{Formed, member_id};
+use crate::cluster::clocks::Clocks;
 use crate::cluster::commit::Committer;
 use crate::cluster::election::{self, Elections};
 use crate::cluster::group::Group;
@@ -267,7 +268,9 @@ impl Opening {
 
     fn elections(&self, id: MemberId, log: &LogStore, machine: &StateMachine) -> Arc<Elections> {
         let log = (log.clone(), Acknowledged::new(log.clone(), machine.clone()));
-        Elections::new(id, self.config.timers.clone(), self.links.timing().clone(), log, self.env.clock.clone())
+        let clock = self.env.clock.clone();
+        let clocks = Clocks::new(id, machine.clone(), clock.clone());
+        Elections::new(id, self.config.timers.clone(), self.links.timing().clone(), log, clocks, clock)
     }
 
     fn open_machine(&self, metrics: &Arc<Metrics>, room: &Arc<Room>, fence: &Fence) -> Result<Opened, OpenError> {

@@ -134,6 +134,8 @@ impl Member {
     }
 
     async fn open(&self, scope: &Scope) -> anyhow::Result<(Store, Server)> {
+        // A new process knows only its machine's time.
+        self.clock.set_agreed(None);
         let env = Env { clock: self.clock.clone(), random: Random::seeded(self.random.u64()) };
         let config = Config {
             initial_members: self.peers.clone(),

@@ -243,7 +243,7 @@ impl<'a> Nemesis<'a> {
             _ => (&self.member.host, &self.member.clock),
         };
         clock.set_offset(*pick(&self.random, offsets_millis));
-        let off = clock.wall().duration_since(self.world.context.clock.wall());
+        let off = clock.machine_wall().duration_since(self.world.context.clock.wall());
         self.wait().await;
         clock.set_offset(0);
         (!off.is_zero()).then(|| format!("{host} was {} s ahead", off.as_secs()))

@@ -79,6 +79,10 @@ impl Meeting {
             self.follow_group();
             self.report();
             let round = self.meet_all().await;
+            self.elections.clocks.review(&self.changer.group.membership());
+            if !round.distrusted.is_empty() {
+                self.elections.clocks.forget_if_unheard();
+            }
             self.purposes.rotate_left(1);
             self.report_unreachable(&round, &mut missed_rounds);
             let is_alone =
@@ -166,7 +170,9 @@ impl Meeting {
             let meeting = link.meet(proto::Member { callee, ..own.clone() }, limit).await;
             let took = clock.now().saturating_duration_since(started);
             match &meeting {
-                Ok(_) => {
+                Ok(meeting) => {
+                    // At once: the round may still wait for a dead member.
+                    self.elections.clocks.note(id, meeting.clock_ms, started, &self.changer.group.membership());
                     peers.answered(id, took.as_secs_f64());
                     self.elections.timing.note_round_trip(id, took);
                 }

@@ -82,8 +82,10 @@ impl Readiness {
             Some("it is behind the leader")
         } else if (1..LOWEST_LEVEL).contains(&self.machine.scalars().feature_level) {
             Some("the leader holds the feature level below 9; upgrade the leader too")
+        } else if findings.writes >= limit {
+            Some("writes wait, and none completes")
         } else {
-            (findings.writes >= limit).then_some("writes wait, and none completes")
+            self.progress.reported_problem()
         }
     }
 

@@ -88,6 +88,7 @@ impl Succession {
                 any_unserved: any_unserved.total(),
                 most_unserved: most_unserved.total(),
                 declined: elections.progress.reason_to_decline(),
+                has_wrong_clock: elections.clocks.is_wrong(),
             };
         }
     }

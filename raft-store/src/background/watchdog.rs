@@ -86,7 +86,7 @@ impl Watchdog {
                 log_is_suspect: waits.log.total() >= limits.suspect,
                 is_suspect,
                 is_unserved: !is_suspect && waits.reads.total().max(waits.writes.total()) >= limits.suspect,
-                is_avoided: now < avoided_until,
+                is_avoided: now < avoided_until || self.elections.clocks.is_wrong(),
             });
         }
     }

@@ -267,7 +267,8 @@ impl Forming {
             let mut link = self.routes.links().kept(address, Purpose::Pulse);
             let (timing, started) = (self.routes.links().timing(), self.clock.now());
             let meeting = link.meet(own.clone(), timing.stretch(limit)).await;
-            if meeting.is_ok() {
+            if let Ok(meeting) = &meeting {
+                self.elections.clocks.note(id, meeting.clock_ms, started, &self.group.membership());
                 timing.note_round_trip(id, self.clock.now().saturating_duration_since(started));
             }
             (id, address, meeting)

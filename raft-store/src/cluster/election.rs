@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use quorate_env::Clock;
 use tokio::sync::Notify;
 
+use crate::cluster::clocks::Clocks;
 use crate::cluster::peer::{convert, proto};
 use crate::cluster::progress::{Progress, STALL_LIMIT, StallLimits};
 use crate::cluster::rollback::Acknowledged;
@@ -59,6 +60,7 @@ pub(crate) struct Elections {
     timers: Timers,
     pub(crate) timing: Arc<Timing>,
     pub(crate) acknowledged: Acknowledged,
+    pub(crate) clocks: Clocks,
     pub(crate) confirmations: Confirmations,
     pub(crate) tails: Mutex<Tails>,
     pub(crate) progress: Arc<Progress>,
@@ -77,6 +79,7 @@ impl Elections {
         timers: Timers,
         timing: Arc<Timing>,
         (log, acknowledged): (LogStore, Acknowledged),
+        clocks: Clocks,
         clock: Clock,
     ) -> Arc<Self> {
         let lease = Mutex::new(Lease::new(log.position().0, clock.now()));
@@ -86,6 +89,7 @@ impl Elections {
             timers,
             timing,
             acknowledged,
+            clocks,
             confirmations,
             tails,
             progress: Arc::default(),

@@ -2,6 +2,7 @@
 //!
 //! Heartbeats prove only that the Raft thread runs. Leadership and readiness depend on these counts instead.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -74,7 +75,7 @@ pub(crate) struct Findings {
     pub(crate) is_suspect: bool,
     /// This member works, but its reads or writes get no answer from the leader.
     pub(crate) is_unserved: bool,
-    /// It has failed lately, and leads only if no other member can.
+    /// It has failed lately or its clock is wrong, and it leads only if no other member can.
     pub(crate) is_avoided: bool,
 }
 
@@ -112,6 +113,8 @@ pub(crate) struct Progress {
     pub(crate) findings: Mutex<Findings>,
     /// Why the store's user wants another member to lead.
     pub(crate) declined: Mutex<Option<String>>,
+    /// Why the store's user wants clients to prefer another member.
+    pub(crate) reported: Mutex<BTreeSet<&'static str>>,
     pub(crate) is_api_unreachable: AtomicBool,
     /// Lets a simulation block the proposer.
     pub(crate) runtime_pause: Pause,
@@ -128,7 +131,12 @@ impl Progress {
     /// Why this member could commit, but would serve clients badly as the leader.
     pub(crate) fn reason_to_decline(&self) -> Option<String> {
         let api = || self.is_api_unreachable.load(Ordering::Relaxed).then(|| API_UNREACHABLE.to_owned());
-        self.declined.lock().clone().or_else(api)
+        let declined = self.declined.lock().clone();
+        declined.or_else(api).or_else(|| self.reported_problem().map(str::to_owned))
+    }
+
+    pub(crate) fn reported_problem(&self) -> Option<&'static str> {
+        self.reported.lock().first().copied()
     }
 
     /// Shows that the calling task is polled. Never returns.

@@ -67,6 +67,16 @@ impl Store {
         *self.0.elections.progress.declined.lock() = reason;
     }
 
+    /// While a problem holds, it is this member's [`Store::problem`], and the member declines leadership. It still votes and answers.
+    pub fn report_problem(&self, problem: &'static str, holds: bool) {
+        let mut reported = self.0.elections.progress.reported.lock();
+        if holds {
+            reported.insert(problem);
+        } else {
+            reported.remove(problem);
+        }
+    }
+
     /// The other members get the report with the next handshake.
     pub fn set_virtual_ip(&self, report: VirtualIpReport) {
         self.0.metrics.virtual_ip_held.with_label_values(&[&report.address]).set(report.held.into());

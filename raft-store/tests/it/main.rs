@@ -3,6 +3,7 @@
 
 mod backup;
 mod catching_up;
+mod clocks;
 mod damage;
 mod distance;
 mod etcd;

@@ -165,6 +165,22 @@ async fn a_single_member_with_a_hung_log_reports_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_reports_a_problem_is_named_and_hands_over_but_still_answers() {
+    let group = settled(&MEMBERS).await;
+    let name = group.leader().await;
+    let store = &group.stores[&name];
+
+    store.report_problem("its key is retired", true);
+    within(BOUND, "another member leads", async || group.leader().await != name).await;
+    let warning = [format!("member {name} is not ready: its key is retired")];
+    eventually("the others name it", async || other(&group, &name).health_warnings() == warning).await;
+    assert!(writes_in_time(store).await);
+
+    store.report_problem("its key is retired", false);
+    recover(group).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn leadership_goes_to_the_member_that_can_hold_the_virtual_ip() {
     let group = settled(&MEMBERS).await;
     let before = term(&group);

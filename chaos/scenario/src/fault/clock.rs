@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_env::Clock;
 use quorate_lab::await_until::await_until;
-use quorate_reflector::client::{Request, text};
-use serde_json::json;
+use quorate_reflector::client::Request;
+use serde_json::Value;
 
 use super::{Injection, VERIFY_PERIOD, on_each};
 use crate::api::Failure;
-use crate::load::config_maps;
 use crate::spec::topology::Role;
 use crate::world::World;
 
@@ -49,21 +49,19 @@ fn await_jump(world: &World<'_>, index: usize, seconds: i64) -> Result<String> {
             let shown = shown?;
             let has_jumped = (shown - Clock::real().wall().as_second() - seconds).abs() <= TOLERANCE_SECONDS;
             Ok((has_jumped && Some(shown) != before)
-                .then(|| format!("its timestamps were {seconds:+} s from this machine's clock")))
+                .then(|| format!("its clock was {seconds:+} s from this machine's clock")))
         }
     })
 }
 
-/// Seconds since the epoch: the creation time that a member gives an object, or the last renewal of a node's Lease.
+/// Seconds since the epoch: the time of a member's machine, or the last renewal of a node's Lease.
 fn shown_time(world: &World<'_>, index: usize) -> Result<i64> {
     let testbed = world.testbed()?;
     if testbed.topology.machines[index].role == Role::Node {
         return Ok(testbed.lease_renewal(index, world.apis)?.as_second());
     }
-    // Not the Date header: the HTTP server caches it, and never moves it backwards.
-    let path = format!("{}?dryRun=All", config_maps(world.scenario.namespace()));
-    let call = Request::post(&path, &json!({"metadata": {"generateName": "clock-"}}));
-    let response = world.apis[testbed.topology.machines[index].cluster].exchange(testbed.position(index), &call)?;
-    let object = serde_json::from_str(&response)?;
-    Ok(text(&object, "/metadata/creationTimestamp").parse::<jiff::Timestamp>()?.as_second())
+    // Not an object's timestamp, which has the majority's time. Nor the Date header, which never moves backwards.
+    let api = &world.apis[testbed.topology.machines[index].cluster];
+    let status: Value = serde_json::from_str(&api.exchange(testbed.position(index), &Request::get(STATUS_PATH))?)?;
+    Ok(status["own"]["timeMs"].as_i64().context("the member reports no time")? / 1000)
 }

@@ -23,6 +23,7 @@ pub(super) struct Symptoms {
     pub(super) any_unserved: Duration,
     pub(super) most_unserved: Duration,
     pub(super) declined: Option<String>,
+    pub(super) has_wrong_clock: bool,
 }
 
 impl Symptoms {
@@ -38,7 +39,8 @@ impl Symptoms {
     }
 
     pub(super) fn is_suspect(&self, limits: &StallLimits) -> bool {
-        self.local.max(self.replication) >= limits.suspect || !self.any_unserved.is_zero() || self.declined.is_some()
+        let work_waits = self.local.max(self.replication) >= limits.suspect || !self.any_unserved.is_zero();
+        work_waits || self.declined.is_some() || self.has_wrong_clock
     }
 }
 
@@ -49,6 +51,7 @@ pub(super) enum Cause {
     Network,
     Unexplained,
     Declined(String),
+    Clock,
 }
 
 impl Cause {
@@ -62,6 +65,7 @@ impl Cause {
             Self::Network => "network",
             Self::Unexplained => "unexplained",
             Self::Declined(_) => "declined",
+            Self::Clock => "clock",
         }
     }
 
@@ -71,6 +75,7 @@ impl Cause {
             Self::Network => "its paths to most members carry heartbeats but no work; check firewalls and the MTU",
             Self::Unexplained => "writes wait, and none completes",
             Self::Declined(reason) => reason,
+            Self::Clock => "its clock differs from the majority's; run NTP",
         }
     }
 }
@@ -95,6 +100,8 @@ impl Survey {
         let cause = self.cause(symptoms, limits)?;
         let accepts_avoided = match cause {
             Cause::Network => true,
+            // Members with wrong clocks are avoided, so they never pass the office among themselves.
+            Cause::Clock => false,
             Cause::Unexplained => {
                 symptoms.replication.max(symptoms.most_unserved) >= limits.unexplained * LAST_RESORT_FACTOR
             }
@@ -104,7 +111,7 @@ impl Survey {
                 sound_for.is_none_or(|time| time >= SETTLED_AFTER) || symptoms.local >= limits.unexplained
             }
         };
-        let accepts_declining = !matches!(cause, Cause::Declined(_));
+        let accepts_declining = !matches!(cause, Cause::Declined(_) | Cause::Clock);
         // Behind a broken path, the best successor may lack the last entries. The election then decides.
         let accepts_lagging = cause == Cause::Network;
 
@@ -133,7 +140,7 @@ impl Survey {
         } else if symptoms.replication.max(symptoms.most_unserved) >= limits.unexplained {
             Some(Cause::Unexplained)
         } else {
-            symptoms.declined.clone().map(Cause::Declined)
+            symptoms.declined.clone().map(Cause::Declined).or(symptoms.has_wrong_clock.then_some(Cause::Clock))
         }
     }
 
@@ -220,6 +227,14 @@ mod tests {
         let symptoms = Symptoms { in_office: 60 * SECOND, replication: 20 * SECOND, ..Symptoms::default() };
         assert_eq!(successor(&symptoms.since(59 * SECOND), |_, _| ()), None);
         assert_eq!(successor(&symptoms.since(50 * SECOND), |_, _| ()), Some(3));
+    }
+
+    #[test]
+    fn a_wrong_clock_yields_only_to_a_member_without_any_fault() {
+        let wrong = Symptoms { in_office: 60 * SECOND, has_wrong_clock: true, ..Symptoms::default() };
+        assert_eq!(successor(&wrong, |id, fitness| fitness.avoided = id != 2), Some(2));
+        assert_eq!(successor(&wrong, |_, fitness| fitness.avoided = true), None);
+        assert_eq!(successor(&wrong, |_, fitness| fitness.declines = true), None);
     }
 
     #[test]

@@ -177,7 +177,8 @@ impl Campaign {
 
     /// Whether a quorum would vote for this member.
     async fn pre_vote(&self, membership: &StoredMembership) -> bool {
-        let Elections { own, log, acknowledged, .. } = &*self.elections;
+        let Elections { own, log, acknowledged, clocks, clock, .. } = &*self.elections;
+        let sent = clock.now();
         let (vote, last) = log.position();
         let term = vote.map_or(0, |vote| vote.leader_id.term) + 1;
         let request = VoteRequest::new(Vote::new(term, *own), last);
@@ -203,6 +204,7 @@ impl Campaign {
             let Some((voter, answer)) = answers.next().await else { return false };
             open.remove(&voter);
             let Some(answer) = answer else { continue };
+            clocks.note(voter, answer.clock_ms, sent, membership);
             if answer.granted {
                 granted.insert(voter);
             } else {

@@ -125,6 +125,7 @@ pub(crate) fn vote_response(response: &VoteResponse<TypeConfig>) -> proto::VoteR
         vote: Some(vote(&response.vote)),
         granted: response.vote_granted,
         last: response.last_log_id.map(log_id),
+        clock_ms: None,
     }
 }
 

@@ -161,7 +161,8 @@ impl PeerService {
     #[expect(clippy::unused_async, reason = "as all calls of a member are")]
     pub(crate) async fn pre_vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
         self.check_candidate(&request)?;
-        Ok(convert::vote_response(&self.elections.pre_vote(&convert::read_vote_request(request)?)))
+        let answer = convert::vote_response(&self.elections.pre_vote(&convert::read_vote_request(request)?));
+        Ok(proto::VoteResponse { clock_ms: Some(self.elections.clocks.shown_ms()), ..answer })
     }
 
     pub(crate) async fn transfer_leader(
@@ -367,6 +368,7 @@ impl PeerService {
             places,
             feature_level,
             acknowledged,
+            clock_ms: Some(self.elections.clocks.shown_ms()),
         })
     }
 }
