@@ -75,7 +75,7 @@ pub(crate) enum Command {
     /// Create, list and delete the tokens that let nodes join.
     #[command(subcommand)]
     Token(Token),
-    /// Create and rotate the CAs that all members of a cluster share.
+    /// Create and rotate the CAs and the token key that all members of a cluster share.
     #[command(subcommand)]
     Pki(PkiCommand),
     /// Balance connections to a loopback address over the live members.

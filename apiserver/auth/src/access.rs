@@ -83,7 +83,7 @@ pub struct ServiceAccounts {
     pub former_issuers: Vec<String>,
     /// What tokens for this API must be made out to; empty for the issuers.
     pub audiences: Vec<String>,
-    /// In place of the key of the PKI directory, whose tokens are then good only if `key_files` has it.
+    /// In place of the key of the PKI directory, which is then retired unless `key_files` has it.
     pub signing_key_file: Option<PathBuf>,
     /// Keys whose tokens are accepted beside the signing key's.
     pub key_files: Vec<PathBuf>,

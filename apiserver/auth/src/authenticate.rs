@@ -15,6 +15,7 @@ pub mod legacy;
 mod oidc;
 pub(crate) mod service_account;
 mod token_file;
+pub(crate) mod token_keys;
 mod webhook;
 
 use std::sync::Arc;
@@ -131,7 +132,7 @@ impl Authenticator {
                 kit,
             )?,
             clients: Certificates::start(pki.map(Pki::cluster), access.client_ca.as_deref(), source, kit)?,
-            accounts: pki.map(|pki| ServiceAccountTokens::open(pki, accounts)).transpose()?,
+            accounts: pki.map(|pki| ServiceAccountTokens::start(pki, accounts, source.storage, kit)).transpose()?,
             fixed: access.token_file.as_deref().map(TokenFile::read).transpose()?,
             bootstrap: BootstrapTokens::new(source.storage.clone(), source.env.clone()),
             configuration: config::start(access, source, kit)?,

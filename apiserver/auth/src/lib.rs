@@ -6,7 +6,8 @@
 //! Flow: headers and client certificate → `Authenticator` → `Identity` → impersonation → `Attributes` → `Authorizer`.
 //!
 //! Invariants: credentials are removed from a request once they are checked; a right just granted can be used at once on
-//! the same member, and no user grants a right that they lack (`apiserver/tests/it/identity.rs`).
+//! the same member, and no user grants a right that they lack (`apiserver/tests/it/identity.rs`); no member accepts a token key
+//! that a majority has retired (`apiserver/tests/it/token_keys.rs`).
 //!
 //! Bounds: cached answers in `access/expiring.rs`; impersonated groups in `authenticate/impersonate.rs`.
 

@@ -18,7 +18,7 @@ pub struct Jws<'a> {
     pub(crate) signature: Vec<u8>,
     pub algorithm: String,
     /// Empty where the token names no key.
-    pub(crate) key_id: String,
+    pub key_id: String,
     pub claims: Map<String, Value>,
 }
 

@@ -42,6 +42,8 @@ static CURVES: [Curve; 3] = [
 pub struct PublicKey {
     pub id: String,
     numbers: Numbers,
+    /// Its SubjectPublicKeyInfo; empty for a key from a JWK.
+    der: Vec<u8>,
 }
 
 #[derive(Clone, Debug)]
@@ -88,7 +90,7 @@ impl PublicKey {
             _ => None,
         };
         let numbers = numbers.ok_or("expected an RSA or ECDSA key")?;
-        Ok(Self { id: URL_SAFE_NO_PAD.encode(Sha256::digest(der)), numbers })
+        Ok(Self { id: URL_SAFE_NO_PAD.encode(Sha256::digest(der)), numbers, der: der.to_vec() })
     }
 
     /// `None` for keys of other kinds and uses, which a set may hold too.
@@ -99,7 +101,13 @@ impl PublicKey {
             "EC" => Numbers::point([vec![UNCOMPRESSED], number("x")?, number("y")?].concat())?,
             _ => return None,
         };
-        Some(Self { id: key["kid"].as_str().unwrap_or_default().to_owned(), numbers })
+        Some(Self { id: key["kid"].as_str().unwrap_or_default().to_owned(), numbers, der: Vec::new() })
+    }
+
+    /// For a key that was read from PEM.
+    pub(crate) fn pem(&self) -> String {
+        let unix = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        pem::encode_config(&pem::Pem::new("PUBLIC KEY", self.der.clone()), unix)
     }
 
     pub fn jwk(&self) -> Value {

@@ -8,8 +8,8 @@
 //! It knows certificates, keys and the [`identity`] that they prove, and nothing of the store or of who may do what.
 //! Start at [`Pki`], then [`authority`] and [`tls`].
 //!
-//! Flow: [`Pki::create`] or [`Pki::open`] → leaves → TLS configurations that [`renew`] them. [`rotate`] replaces the CAs,
-//! and [`extend`] gives them new dates.
+//! Flow: [`Pki::create`] or [`Pki::open`] → leaves → TLS configurations that [`renew`] them. [`rotate`] replaces the CAs
+//! or the token key, and [`extend`] gives the CAs new dates.
 //!
 //! Invariants: a file is whole or absent ([`files`]); a leaf is renewed before it expires (`tests.rs`).
 //!
@@ -44,6 +44,7 @@ pub use authority::{Authority, Leaf, Purpose, Subject};
 pub use files::write_private;
 use keys::SigningKey;
 pub use kubeconfig::kubeconfig;
+use token_key::TokenKeys;
 
 /// Every name under which pods and people reach the API, beside the members' own addresses.
 const SERVER_NAMES: [&str; 6] = [
@@ -110,7 +111,7 @@ pub struct Pki {
     cluster: Authority,
     peer: Authority,
     front_proxy: Authority,
-    tokens: SigningKey,
+    tokens: TokenKeys,
 }
 
 impl Pki {
@@ -127,9 +128,9 @@ impl Pki {
             files.push((format!("{file}.crt"), certificate));
             files.push((format!("{file}.key"), key));
         }
-        let (private, public) = SigningKey::generate()?;
-        files.push(("sa.key".to_owned(), private));
-        files.push(("sa.pub".to_owned(), public));
+        let (private, public) = token_key::generate()?;
+        files.push((token_key::PRIVATE.to_owned(), private));
+        files.push((token_key::TRUSTED.to_owned(), public));
         files::create_dir_with(dir, &files, env)?;
         Self::open(dir, env)
     }
@@ -143,7 +144,7 @@ impl Pki {
             cluster: Authority::open(dir, "ca", env)?,
             peer: Authority::open(dir, "peer-ca", env)?,
             front_proxy: Authority::open(dir, "front-proxy-ca", env)?,
-            tokens: SigningKey::open(dir)?,
+            tokens: TokenKeys::open(dir)?,
             dir: dir.to_owned(),
             env: env.clone(),
         })
@@ -178,6 +179,10 @@ impl Pki {
     }
 
     pub fn tokens(&self) -> &SigningKey {
+        &self.tokens.signing
+    }
+
+    pub fn token_keys(&self) -> &TokenKeys {
         &self.tokens
     }
 

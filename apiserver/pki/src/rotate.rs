@@ -1,39 +1,51 @@
-//! Replacing the three authorities by overlap, in three steps on a pki directory. Members of two successive steps
-//! believe each other, so they can be restarted one by one after each (docs/security/certificates.md).
+//! Replaces the three CAs, or the token key, by overlap, in three steps on a PKI directory. Members of two successive steps
+//! trust each other, so they can be restarted one by one after each (docs/security/certificates.md).
 //!
-//! `NAME.crt` holds every root that is believed, and the one that belongs to `NAME.key` signs. A step that was cut off
-//! leaves a directory that can be used, and is finished by doing it again.
+//! `NAME.crt` holds every trusted root, and the one that belongs to `NAME.key` signs; `sa.pub` and `sa.key` do the same for
+//! tokens. An interrupted step leaves a directory that can be used, and is finished by doing it again.
 
 use std::path::{Path, PathBuf};
 
 use quorate_env::Env;
 
+use super::token_key::{self, TokenKeys};
 use super::{AUTHORITIES, Authority, PkiError, files, write_private};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// New roots are made and believed; the old ones still sign.
+    /// New keys are made and trusted; the old ones still sign.
     Trust,
-    /// The new ones sign; the old ones are still believed.
+    /// The new ones sign; the old ones are still trusted.
     Sign,
-    /// The old ones are believed no more.
+    /// The old ones are no longer trusted.
     Retire,
+}
+
+impl Step {
+    /// The step that is due for the key `file`.
+    fn due(dir: &Path, file: &str, trusts_several: bool) -> Self {
+        match (trusts_several, waiting_key(dir, file).exists()) {
+            (false, _) => Self::Trust,
+            (true, true) => Self::Sign,
+            (true, false) => Self::Retire,
+        }
+    }
+
+    fn expect(self, due: Self) -> Result<(), PkiError> {
+        if self == due { Ok(()) } else { Err(PkiError::OutOfOrder { next: format!("{due:?}").to_lowercase() }) }
+    }
 }
 
 pub fn rotate(dir: &Path, step: Step, env: &Env) -> Result<(), PkiError> {
     let mut due = Vec::new();
     for (file, name) in AUTHORITIES {
         let authority = Authority::open(dir, file, env)?;
-        let next = match (authority.trusted().len() > 1, waiting_key(dir, file).exists()) {
-            (false, _) => Step::Trust,
-            (true, true) => Step::Sign,
-            (true, false) => Step::Retire,
-        };
+        let next = Step::due(dir, file, authority.trusted().len() > 1);
         due.push((next, file, name, authority));
     }
     // The last is changed last, so it tells which step is not finished.
-    if let Some((next, ..)) = due.last().filter(|(next, ..)| *next != step) {
-        return Err(PkiError::OutOfOrder { next: format!("{next:?}").to_lowercase() });
+    if let Some((next, ..)) = due.last() {
+        step.expect(*next)?;
     }
     for (_, file, name, authority) in due.into_iter().filter(|(next, ..)| *next == step) {
         let roots = dir.join(format!("{file}.crt"));
@@ -55,6 +67,22 @@ pub fn rotate(dir: &Path, step: Step, env: &Env) -> Result<(), PkiError> {
     Ok(())
 }
 
+/// Apart from the CAs, because it ends tokens that nothing renews.
+pub fn rotate_token_key(dir: &Path, step: Step, env: &Env) -> Result<(), PkiError> {
+    let keys = TokenKeys::open(dir)?;
+    step.expect(Step::due(dir, "sa", keys.others().next().is_some()))?;
+
+    match step {
+        Step::Trust => {
+            let (private, public) = token_key::generate()?;
+            write_private(&waiting_key(dir, "sa"), private.as_bytes(), env)?;
+            keys.trust(dir, &public, env)
+        }
+        Step::Sign => files::rename(&waiting_key(dir, "sa"), &dir.join(token_key::PRIVATE)),
+        Step::Retire => keys.retire_others(dir, env),
+    }
+}
+
 pub(super) fn waiting_key(dir: &Path, file: &str) -> PathBuf {
     dir.join(format!("{file}.next.key"))
 }
@@ -65,6 +93,35 @@ mod tests {
 
     use super::*;
     use crate::{Pki, Purpose, Subject};
+
+    #[test]
+    fn the_token_key_rotates_in_order_and_an_interrupted_step_is_repeated() {
+        let (env, home) = (Env::real(), tempfile::tempdir().unwrap());
+        let dir = home.path().join("pki");
+        let first = Pki::create(&dir, &env).unwrap();
+        let take = |step| {
+            rotate_token_key(&dir, step, &env).map_err(|error| error.to_string())?;
+            let keys = TokenKeys::open(&dir).unwrap();
+            Ok::<_, String>((keys.signing.id() == first.tokens().id(), keys.trusted.len(), keys.retired.len()))
+        };
+        // The trusted keys are written last.
+        let interrupt = |step| {
+            let before = std::fs::read(dir.join("sa.pub")).unwrap();
+            take(step).unwrap();
+            std::fs::write(dir.join("sa.pub"), before).unwrap();
+        };
+
+        interrupt(Step::Trust);
+        assert_eq!(take(Step::Sign).unwrap_err(), "the next step of the rotation is `trust`");
+        assert_eq!(take(Step::Trust), Ok((true, 2, 0)));
+        assert_eq!(take(Step::Retire).unwrap_err(), "the next step of the rotation is `sign`");
+        assert_eq!(take(Step::Sign), Ok((false, 2, 0)));
+        interrupt(Step::Retire);
+        assert_eq!(take(Step::Retire), Ok((false, 1, 1)));
+
+        assert_eq!([Step::Trust, Step::Sign, Step::Retire].map(take)[2], Ok((false, 1, 2)));
+        assert_eq!(Pki::open(&dir, &env).unwrap().ca_hash(), first.ca_hash());
+    }
 
     #[test]
     fn members_of_successive_steps_believe_each_other() {

@@ -126,7 +126,7 @@ fn go_architecture() -> &'static str {
 /// How those who get a service-account token can check it for themselves.
 fn issuer(call: &Call) -> Result<Response<Body>, Status> {
     let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
-    let algorithms: BTreeSet<&str> = accounts.keys.iter().map(PublicKey::algorithm).collect();
+    let algorithms: BTreeSet<&str> = accounts.keys.accepted().map(PublicKey::algorithm).collect();
     let config = call.server.settings();
     let settings = &config.access.service_accounts;
     let document = json!({
@@ -141,7 +141,7 @@ fn issuer(call: &Call) -> Result<Response<Body>, Status> {
 
 fn token_keys(call: &Call) -> Result<Response<Body>, Status> {
     let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
-    let keys = json!({"keys": accounts.keys.iter().map(PublicKey::jwk).collect::<Value>()}).to_string();
+    let keys = json!({"keys": accounts.keys.accepted().map(PublicKey::jwk).collect::<Value>()}).to_string();
     Ok(cached(respond::bytes(StatusCode::OK, "application/jwk-set+json", keys)))
 }
 

@@ -55,6 +55,7 @@ mod services;
 mod shares;
 mod streams;
 mod tls;
+mod token_keys;
 mod unused_tokens;
 mod verbs;
 mod watch;

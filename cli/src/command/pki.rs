@@ -12,7 +12,8 @@ use crate::flags::commands::{PkiCommand, RotationStep};
 pub(crate) fn run(command: &PkiCommand) -> anyhow::Result<()> {
     match command {
         PkiCommand::Create { dir } => create(dir),
-        PkiCommand::Rotate { step, dir } => take_step(*step, dir),
+        PkiCommand::Rotate { step, dir, token_key: false } => take_step(*step, dir),
+        PkiCommand::Rotate { step, dir, token_key: true } => take_token_key_step(*step, dir),
         PkiCommand::Renew { dir } => renew(dir),
     }
 }
@@ -41,6 +42,29 @@ fn take_step(step: RotationStep, dir: &Path) -> anyhow::Result<()> {
         RotationStep::Retire => (Step::Retire, "the old CAs are no longer trusted", ""),
     };
     rotate::rotate(dir, step, &Env::real()).context("the step was not taken")?;
+    print_step(dir, done, then)
+}
+
+fn take_token_key_step(step: RotationStep, dir: &Path) -> anyhow::Result<()> {
+    let (step, done, then) = match step {
+        RotationStep::Trust => (
+            Step::Trust,
+            "the new token key is trusted alongside the old one",
+            "Then continue with `sign --token-key`.\n",
+        ),
+        RotationStep::Sign => (
+            Step::Sign,
+            "the new token key now signs tokens",
+            "Then recreate token Secrets, and continue with `retire --token-key` when pods have new tokens: by default \
+             after an hour.\n",
+        ),
+        RotationStep::Retire => (Step::Retire, "the old token key is retired", ""),
+    };
+    rotate::rotate_token_key(dir, step, &Env::real()).context("the step was not taken")?;
+    print_step(dir, done, then)
+}
+
+fn print_step(dir: &Path, done: &str, then: &str) -> anyhow::Result<()> {
     let next = "Copy the directory to every member, and restart the members one by one.";
     Ok(super::print(&format!("{}: {done}\n{next}\n{then}", dir.display()))?)
 }

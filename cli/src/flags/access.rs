@@ -91,7 +91,8 @@ pub(crate) struct AccessFlags {
     /// Tokens for this API name one of these audiences [default: the issuers].
     #[arg(long, help_heading = HEADING, value_name = "NAME", value_delimiter = ',')]
     api_audiences: Vec<String>,
-    /// The RSA or ECDSA key that signs service account tokens [default: the PKI directory's sa.key].
+    /// The RSA or ECDSA key that signs service account tokens instead of the PKI directory's sa.key. That key is then
+    /// retired for good, unless --service-account-key-file names it.
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     service_account_signing_key_file: Option<PathBuf>,
     /// Further keys whose tokens are accepted, such as the last and the next one; may be repeated.

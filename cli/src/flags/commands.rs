@@ -537,11 +537,14 @@ pub(crate) enum PkiCommand {
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Rotate the CAs while the cluster runs, in three steps.
+    /// Rotate the CAs, or the token key, while the cluster runs, in three steps.
     ///
     /// After each step copy the directory to every member, and restart the members one by one. Nodes follow by themselves.
     Rotate {
         step: RotationStep,
+        /// Rotate the key that signs service account tokens, instead of the CAs.
+        #[arg(long)]
+        token_key: bool,
         /// The directory of the CAs and keys.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
@@ -558,11 +561,11 @@ pub(crate) enum PkiCommand {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum RotationStep {
-    /// Create new CAs and trust them; the old ones still sign.
+    /// Create new keys and trust them; the old ones still sign.
     Trust,
-    /// Sign with the new CAs; the old ones are still trusted.
+    /// Sign with the new keys; the old ones are still trusted.
     Sign,
-    /// Stop trusting the old CAs.
+    /// Stop trusting the old keys.
     Retire,
 }
 

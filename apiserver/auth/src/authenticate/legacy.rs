@@ -40,9 +40,8 @@ pub fn issue(
 ) -> Result<String, String> {
     let accounts = authenticator.accounts().ok_or("this server has no key to sign tokens with")?;
     let sub = jwt::subject(namespace, account);
-    accounts
-        .signing
-        .sign(&json!({"iss": ISSUER, "sub": sub, NAMESPACE: namespace, SECRET: secret, ACCOUNT: account, UID: uid}))
+    let key = accounts.keys.signing().map_err(|status| status.message)?;
+    key.sign(&json!({"iss": ISSUER, "sub": sub, NAMESPACE: namespace, SECRET: secret, ACCOUNT: account, UID: uid}))
 }
 
 /// For a token whose signature is good.

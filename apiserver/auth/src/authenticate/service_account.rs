@@ -1,21 +1,21 @@
 //! Service-account tokens are good while the account, and the pod, secret or node they were made for, live.
 
-use std::path::Path;
+use std::sync::Arc;
 
 use quorate_api::status::Status;
 use quorate_api::time::Time;
+use quorate_apiserver_pki::Pki;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_pki::jws::Jws;
-use quorate_apiserver_pki::keys::{PublicKey, SigningKey};
-use quorate_apiserver_pki::{Pki, files};
-use quorate_apiserver_storage::{Home, stored_status};
+use quorate_apiserver_storage::{Home, Storage, stored_status};
 use quorate_raft_store::Consistency;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::jwt::{self, Bound, Reference};
+use super::token_keys::TokenKeys;
 use super::{Authenticator, Loopback, Proof, Refusal, common, legacy};
-use crate::access::{AccessError, ServiceAccounts};
+use crate::access::{AccessError, Kit, ServiceAccounts};
 use crate::authorize::rule::quoted_list;
 
 /// Clocks may differ by so much; and for so long a deleted object's tokens are good, so that a pod can end in order.
@@ -24,26 +24,20 @@ const EXTRA: &str = "authentication.kubernetes.io/";
 
 #[derive(Debug)]
 pub struct ServiceAccountTokens {
-    pub signing: SigningKey,
-    /// All whose tokens are accepted.
-    pub keys: Vec<PublicKey>,
+    pub keys: Arc<TokenKeys>,
     issuers: Vec<String>,
 }
 
 impl ServiceAccountTokens {
-    pub(super) fn open(pki: &Pki, settings: &ServiceAccounts) -> Result<Self, AccessError> {
-        let read = |path: &Path| files::read(path).map_err(|why| AccessError::in_file(path, why));
-        let signing = match &settings.signing_key_file {
-            Some(path) => SigningKey::from_pem(&read(path)?).map_err(|why| AccessError::in_file(path, why))?,
-            None => pki.tokens().clone(),
-        };
-        let mut keys = vec![signing.public.clone()];
-        for path in &settings.key_files {
-            keys.extend(PublicKey::all_in(&read(path)?).map_err(|why| AccessError::in_file(path, why))?);
-        }
-        keys.sort_by(|one, other| one.id.cmp(&other.id));
-        keys.dedup_by(|one, other| one.id == other.id);
-        Ok(Self { signing, keys, issuers: settings.issuers() })
+    pub(super) fn start(
+        pki: &Pki,
+        settings: &ServiceAccounts,
+        storage: &Storage,
+        kit: &Kit,
+    ) -> Result<Self, AccessError> {
+        let keys = Arc::new(TokenKeys::open(pki, settings)?);
+        kit.scope.spawn_until_cancelled("token-keys", Arc::clone(&keys).follow(storage.clone(), kit.env.clone()));
+        Ok(Self { keys, issuers: settings.issuers() })
     }
 
     pub(super) fn issues_as(&self, issuer: &str) -> bool {
@@ -57,10 +51,12 @@ impl ServiceAccountTokens {
         token: &Jws<'_>,
         wanted: &[String],
     ) -> Result<Proof, Refusal> {
-        if !self.keys.iter().any(|key| key.is_named_by(token)) {
+        self.keys.confirm(&authenticator.storage).await?;
+        if !self.keys.accepted().any(|key| key.is_named_by(token)) {
+            self.keys.can_refuse(&token.key_id)?;
             return Err(Refusal::because("invalid signature, no keys found"));
         }
-        if !self.keys.iter().any(|key| key.has_signed(token)) {
+        if !self.keys.accepted().any(|key| key.has_signed(token)) {
             return Err(Refusal::because("invalid signature"));
         }
         let named = token.audiences();

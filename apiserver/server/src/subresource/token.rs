@@ -57,9 +57,10 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let server = &call.server;
     let accounts = server.authenticator().accounts();
     let issuer = Issuer {
-        key: &accounts
+        key: accounts
             .ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?
-            .signing,
+            .keys
+            .signing()?,
         settings: &server.settings().access.service_accounts,
         audiences: server.authenticator().audiences(),
         id: server.env().random.uuid().to_string(),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use quorate_apiserver_encryption::{Keyring, Settings};
-use quorate_apiserver_pki::write_private;
+use quorate_apiserver_pki::{token_key, write_private};
 use quorate_backup::{Keys, Listed, Prepared, ScratchDir, Setup};
 use quorate_env::Env;
 use quorate_operations::rehearsal;
@@ -27,6 +27,7 @@ const CONFIG: &str = "restored.yaml";
 const FILES: &str = "restored";
 /// Holds the cluster's last PKI, if that has other CAs than the restored one.
 const LATEST_PKI: &str = "pki.latest";
+const TOKEN_KEY_FLAGS: [&str; 2] = ["service-account-key-file", "service-account-signing-key-file"];
 /// A cluster that wrote so recently may still run.
 const RECENT: jiff::SignedDuration = jiff::SignedDuration::from_mins(2);
 
@@ -78,7 +79,7 @@ async fn prepare(
     let all = source.repository.list().await?;
     let mut text = clusters::table(&source.repository, &all, now).await?;
 
-    let prepared = match source.repository.prepare(flags.until(), flags.cluster.as_deref(), keys, scratch).await {
+    let mut prepared = match source.repository.prepare(flags.until(), flags.cluster.as_deref(), keys, scratch).await {
         Err(error) if !text.is_empty() => return Err(anyhow!("{error:#}\n{}", text.trim_end())),
         prepared => prepared?,
     };
@@ -100,7 +101,15 @@ async fn prepare(
         )?;
     }
 
-    match source.repository.setup(latest, keys).await {
+    let last = source.repository.setup(latest, keys).await;
+    if last.as_ref().is_ok_and(|last| take_token_keys(&mut prepared.setup, last)) {
+        text.push_str(
+            "warning: the token keys were changed after the restored time; the latest are used, so recreate older token \
+             Secrets\n",
+        );
+    }
+
+    match last {
         Ok(last) if last.pki.get("ca.crt") == prepared.setup.pki.get("ca.crt") => {}
         Ok(last) => {
             let directory = data_dir.join(LATEST_PKI);
@@ -113,10 +122,29 @@ async fn prepare(
             )?;
         }
         Err(error) => {
-            writeln!(text, "warning: cannot check whether the CAs were changed after the restored time: {error:#}")?;
+            writeln!(
+                text,
+                "warning: cannot check whether the CAs or token keys were changed after the restored time: {error:#}"
+            )?;
         }
     }
     Ok((prepared, text))
+}
+
+/// Gives `setup` the token keys of `latest`, since its own may have been retired. Returns whether they differed.
+fn take_token_keys(setup: &mut Setup, latest: &Setup) -> bool {
+    let replace = |own: &mut BTreeMap<String, String>, latest: &BTreeMap<String, String>, is_key: fn(&str) -> bool| {
+        let before = own.clone();
+        own.retain(|name, _| !is_key(name));
+        own.extend(latest.clone().into_iter().filter(|(name, _)| is_key(name)));
+        *own != before
+    };
+    let is_flag: fn(&str) -> bool = |name| TOKEN_KEY_FLAGS.contains(&name);
+
+    // The paths differ between members, so only the contents count as a change.
+    replace(&mut setup.flags, &latest.flags, is_flag);
+    let files_differed = replace(&mut setup.files, &latest.files, is_flag);
+    replace(&mut setup.pki, &latest.pki, token_key::is_file) || files_differed
 }
 
 fn keys(flags: &Restore, source: &Source, env: &Env) -> anyhow::Result<Keys> {
@@ -261,4 +289,27 @@ fn write_into(directory: &Path, name: &str, content: &str, env: &Env) -> anyhow:
     created.with_context(|| directory.display().to_string())?;
     write_private(&directory.join(name), content.as_bytes(), env)?;
     Ok(directory.join(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
+        entries.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
+    }
+
+    #[test]
+    fn an_earlier_point_gets_the_latest_token_keys_and_nothing_else() {
+        let flags = map(&[("service-account-key-file", "old"), ("oidc-ca-file", "old")]);
+        let pki = map(&[("ca.crt", "old"), ("sa.key", "old"), ("sa.next.key", "new")]);
+        let mut setup = Setup { pki, files: flags.clone(), flags, ..Setup::default() };
+        let pki = map(&[("ca.crt", "new"), ("sa.key", "new"), ("sa.retired.pub", "old")]);
+        let latest = Setup { pki, ..Setup::default() };
+
+        assert!(take_token_keys(&mut setup, &latest));
+        assert_eq!(setup.pki, map(&[("ca.crt", "old"), ("sa.key", "new"), ("sa.retired.pub", "old")]));
+        assert_eq!([&setup.flags, &setup.files], [&map(&[("oidc-ca-file", "old")]); 2]);
+        assert!(!take_token_keys(&mut setup, &latest));
+    }
 }

@@ -1,0 +1,151 @@
+//! The keys of service account tokens on this member: those of its PKI directory and flags, less those that the cluster
+//! has retired.
+//!
+//! A member's files may be older than the cluster's: it was down during a rotation, or was set up from an old copy. So each
+//! member declares its keys in the store's [`record`] when it starts, and follows that record while it runs.
+
+mod record;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use quorate_api::status::Status;
+use quorate_apiserver_pki::keys::{PublicKey, SigningKey};
+use quorate_apiserver_pki::{Pki, files};
+use quorate_apiserver_storage::Storage;
+use quorate_env::{Backoff, Env};
+
+use crate::access::{AccessError, ServiceAccounts};
+use record::{Declaration, Record};
+
+const RETRY_FIRST: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+const OUTDATED: &str = "its token key is retired or outdated; restart it with the other members' PKI directory and \
+                        --service-account-* flags, or with a new key from `quorate pki rotate --token-key`";
+
+#[derive(Debug)]
+pub struct TokenKeys {
+    signing: SigningKey,
+    /// By this member's files alone.
+    trusted: Vec<PublicKey>,
+    /// The ids of the PKI directory's keys that are not trusted any more.
+    dropped: BTreeSet<String>,
+    /// Absent until a quorum has confirmed it once.
+    record: ArcSwapOption<Record>,
+}
+
+impl TokenKeys {
+    pub(super) fn open(pki: &Pki, settings: &ServiceAccounts) -> Result<Self, AccessError> {
+        let read = |path: &Path| files::read(path).map_err(|why| AccessError::in_file(path, why));
+        let of_pki = pki.token_keys();
+
+        let mut signing = of_pki.signing.clone();
+        if let Some(path) = &settings.signing_key_file {
+            signing = SigningKey::from_pem(&read(path)?).map_err(|why| AccessError::in_file(path, why))?;
+            if of_pki.is_rotated() && signing.id() != of_pki.signing.id() {
+                let why = format!(
+                    "--service-account-signing-key-file would override the rotated token key of {}; name this file \
+                     with --service-account-key-file instead, until its tokens are replaced",
+                    pki.dir().display()
+                );
+                return Err(AccessError::in_file(path, why));
+            }
+        }
+
+        let mut trusted: Vec<PublicKey> = of_pki.others().chain([&signing.public]).cloned().collect();
+        for path in &settings.key_files {
+            trusted.extend(PublicKey::all_in(&read(path)?).map_err(|why| AccessError::in_file(path, why))?);
+        }
+        trusted.sort_by(|one, other| one.id.cmp(&other.id));
+        trusted.dedup_by(|one, other| one.id == other.id);
+
+        let mut dropped: BTreeSet<String> = of_pki.retired.iter().map(|key| key.id.clone()).collect();
+        if !trusted.iter().any(|key| key.id == of_pki.signing.id()) {
+            dropped.insert(of_pki.signing.id().to_owned());
+        }
+        Ok(Self { signing, trusted, dropped, record: ArcSwapOption::empty() })
+    }
+
+    /// Fails if the key is retired, since no member would accept its tokens.
+    pub fn signing(&self) -> Result<&SigningKey, Status> {
+        if self.is_retired(self.signing.id()) { Err(outdated()) } else { Ok(&self.signing) }
+    }
+
+    /// All whose tokens are accepted.
+    pub fn accepted(&self) -> impl Iterator<Item = &PublicKey> {
+        self.trusted.iter().filter(|key| !self.is_retired(&key.id))
+    }
+
+    /// Makes sure that the retired keys are known. Right after a start, this member's copy of the store may lack them.
+    pub(super) async fn confirm(&self, storage: &Storage) -> Result<(), Status> {
+        if self.record.load().is_none() {
+            let record = Arc::new(Record::read(storage).await?.record);
+            self.record.rcu(|newer| Some(newer.clone().unwrap_or_else(|| Arc::clone(&record))));
+        }
+        Ok(())
+    }
+
+    /// For a token of a key that this member does not accept. Fails if the other members may accept it.
+    pub(super) fn can_refuse(&self, key_id: &str) -> Result<(), Status> {
+        if self.is_outdated() && !self.is_retired(key_id) { Err(outdated()) } else { Ok(()) }
+    }
+
+    fn is_retired(&self, id: &str) -> bool {
+        self.dropped.contains(id) || self.record.load().as_ref().is_some_and(|record| record.retired.contains(id))
+    }
+
+    /// Whether the majority would refuse this member's tokens, or this member theirs.
+    fn is_outdated(&self) -> bool {
+        let record = self.record.load_full();
+        let of_majority = record.as_ref().and_then(|record| record.signing.as_ref());
+        let lacks = |id: &String| !self.trusted.iter().any(|key| key.id == *id);
+
+        self.is_retired(self.signing.id()) || of_majority.is_some_and(lacks)
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn follow(self: Arc<Self>, storage: Storage, env: Env) {
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, env.random.clone());
+        loop {
+            match self.follow_once(&storage).await {
+                Ok(()) => backoff.reset(),
+                Err(status) => {
+                    tracing::debug!(%status, "the record of token keys is read again");
+                    env.clock.sleep(backoff.next_delay()).await;
+                }
+            }
+        }
+    }
+
+    /// Returns when the record has changed.
+    async fn follow_once(&self, storage: &Storage) -> Result<(), Status> {
+        let stored = Record::read(storage).await?;
+        let status = storage.store().status();
+        let members = status.members.iter().filter(|member| !member.witness).map(|member| member.name.as_str());
+
+        // A cluster that has only ever had one key stores nothing.
+        let is_needed = stored.exists() || self.trusted.len() > 1 || !self.dropped.is_empty();
+        let own = Declaration { signing: self.signing.id().to_owned(), dropped: self.dropped.clone() };
+        let declared = stored.record.with(&status.name, &own, &members.collect());
+
+        // Only a change of this member's own entry is written, so that members with different lists of members cannot alternate.
+        let must_write = is_needed && !stored.record.has(&status.name, &own);
+        if must_write && stored.replace(storage, &declared).await.is_ok() {
+            return Ok(());
+        }
+
+        self.record.store(Some(Arc::new(stored.record.clone())));
+        storage.store().report_problem(OUTDATED, self.is_outdated());
+        if must_write {
+            return Err(Status::service_unavailable("this member's token keys were not recorded"));
+        }
+        stored.changed(storage).await
+    }
+}
+
+fn outdated() -> Status {
+    Status::service_unavailable(format!("this member cannot serve service account tokens: {OUTDATED}"))
+}
