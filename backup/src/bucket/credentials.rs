@@ -1,10 +1,10 @@
 //! The credentials of a bucket. They can be replaced while it is in use.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
+use configparser::ini::{Ini, IniDefault};
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use parking_lot::Mutex;
@@ -62,21 +62,22 @@ impl CredentialProvider for CredentialSource {
     }
 }
 
-/// The profile `default` of the AWS CLI's file, or lines of `NAME=VALUE` without a profile.
+/// The profile `default` of the AWS CLI's file, which is in the dialect of Python's configparser.
 fn parse(text: &str) -> anyhow::Result<Credentials> {
-    let (mut values, mut is_default) = (BTreeMap::new(), true);
-    let lines = (1..).zip(text.lines().map(str::trim));
-    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';'])) {
-        if let Some((profile, _comment)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
-            is_default = profile.trim() == "default";
-            continue;
-        }
-        let Some((name, value)) = line.split_once('=') else { bail!("line {number}: expected NAME = VALUE") };
-        let name = name.trim_start_matches("export ").trim().to_ascii_uppercase();
-        let is_repeated = is_default && values.insert(name, value.trim().trim_matches(['"', '\''])).is_some();
-        ensure!(!is_repeated, "line {number} repeats a setting");
-    }
-    credential(|name| values.get(name).map(|value| (*value).to_owned())).context("in the profile [default]")
+    let mut dialect = IniDefault::default();
+    dialect.case_sensitive = true;
+    dialect.enable_inline_comments = false;
+    dialect.multiline = true;
+    let profiles = Ini::new_from_defaults(dialect).read(text.to_owned()).map_err(anyhow::Error::msg)?;
+
+    // Every profile inherits from [DEFAULT]. Only the names of profiles are case-sensitive.
+    let value_of = |wanted: &str| {
+        let mut sections = ["default", "DEFAULT"].into_iter().filter_map(|profile| profiles.get(profile));
+        let found = sections.find_map(|all| all.iter().filter(|(name, _)| name.eq_ignore_ascii_case(wanted)).max());
+        found?.1.clone()
+    };
+
+    credential(value_of).context("in the profile [default]")
 }
 
 fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<Credentials> {
@@ -87,12 +88,12 @@ fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<Crede
         ensure!(is_plain, "{name} has a space or a character that is not ASCII");
         Ok(value)
     });
+    // Quotes are part of a value, and no key ID has one.
+    let key_id = key_id?;
+    ensure!(!key_id.as_ref().is_some_and(|id| id.starts_with(['"', '\''])), "{} is in quotes; remove them", NAMES[0]);
+
     let required = |value: Option<String>, name| value.with_context(|| format!("{name} is not set"));
-    Ok(Credentials {
-        key_id: required(key_id?, NAMES[0])?,
-        secret_key: required(secret_key?, NAMES[1])?,
-        token: token?,
-    })
+    Ok(Credentials { key_id: required(key_id, NAMES[0])?, secret_key: required(secret_key?, NAMES[1])?, token: token? })
 }
 
 #[cfg(test)]
@@ -109,13 +110,31 @@ mod tests {
         let profiles =
             "[other]\naws_access_key_id = x\n[default]\r\naws_access_key_id = a\r\naws_secret_access_key=b=\n";
         assert_eq!(read(profiles), "a b= None");
-        assert_eq!(
-            read("export AWS_ACCESS_KEY_ID='a'\nAWS_SECRET_ACCESS_KEY=b\nAWS_SESSION_TOKEN=c"),
-            "a b Some(\"c\")"
-        );
+        assert_eq!(read("AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\nAWS_SESSION_TOKEN=c"), "a b Some(\"c\")");
         assert_eq!(read("aws_access_key_id = a"), "in the profile [default]: AWS_SECRET_ACCESS_KEY is not set");
-        assert_eq!(read("# keys\nhunter2"), "line 2: expected NAME = VALUE");
-        assert_eq!(read("aws_access_key_id = a\naws_access_key_id = b"), "line 2 repeats a setting");
+        assert_eq!(read("# keys\nhunter2"), "in the profile [default]: AWS_ACCESS_KEY_ID is not set");
+        assert_eq!(read("# keys\n[hunter2"), "line 2: Found opening bracket for section name but no closing bracket");
         assert!(read("aws_access_key_id = a # mine\naws_secret_access_key = b").ends_with("not ASCII"));
+        assert!(read("aws_access_key_id = 'a'\naws_secret_access_key = 'b'").ends_with("is in quotes; remove them"));
+    }
+
+    #[test]
+    fn values_are_those_of_the_aws_cli() {
+        for (text, expected) in [
+            ("[default]\naws_access_key_id = a\naws_secret_access_key = made'up'", "a made'up' None"),
+            ("[default]\naws_access_key_id: a\naws_secret_access_key: b#;=:", "a b#;=: None"),
+            ("[default] ; mine\n  aws_access_key_id = a\n  aws_secret_access_key = b\n[other]\nregion: eu", "a b None"),
+            (
+                "[DEFAULT]\naws_access_key_id = x\naws_secret_access_key = b\n[default]\naws_access_key_id = a",
+                "a b None",
+            ),
+            ("[default]\naws_access_key_id = a\naws_secret_access_key = b\ns3 =\n  aws_access_key_id = x", "a b None"),
+            (
+                "[default]\naws_access_key_id = a\naws_secret_access_key = b\n[Default]\naws_access_key_id = x",
+                "a b None",
+            ),
+        ] {
+            assert_eq!(read(text), expected, "{text}");
+        }
     }
 }
