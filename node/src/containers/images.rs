@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, Secret};
 use quorate_env::Env;
 use quorate_node_network::events::{Level, Recorder};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 use crate::objects::Objects;
@@ -330,9 +331,7 @@ impl Images {
         let mut found = Vec::new();
         for path in &self.credential_files {
             let Ok(text) = tokio::fs::read(path).await else { continue };
-            let config = serde_json::from_slice::<DockerConfig>(&text);
-            let config = config.map_err(|source| PullSecretError::Json { key: "JSON", source });
-            match config.and_then(|config| config.credentials(image)) {
+            match read_json::<DockerConfig>("JSON", &text).and_then(|config| config.credentials(image)) {
                 Ok(matching) => found.extend(matching),
                 Err(error) => {
                     let message = format!("the node's {} cannot be read ({error}); correct it", path.display());
@@ -350,6 +349,9 @@ impl Images {
 enum PullSecretError {
     #[error("{key}: {source}")]
     Json { key: &'static str, source: serde_json::Error },
+    /// The decoder's message would quote a value, which may be a password.
+    #[error("{0}: a field has the wrong type")]
+    Type(&'static str),
     #[error("auth of {0} is not the base64 form of USER:PASSWORD")]
     Auth(String),
 }
@@ -363,15 +365,26 @@ fn docker_config(secret: &Secret) -> Result<Option<DockerConfig>, PullSecretErro
     const WHOLE: &str = ".dockerconfigjson";
     const REGISTRIES: &str = ".dockercfg";
     let Some(data) = &secret.data else { return Ok(None) };
-    let failed = |key| move |source| PullSecretError::Json { key, source };
     match (data.get(WHOLE), data.get(REGISTRIES)) {
-        (Some(whole), _) => serde_json::from_slice(&whole.0).map(Some).map_err(failed(WHOLE)),
-        (None, Some(registries)) => {
-            let auths = serde_json::from_slice(&registries.0).map_err(failed(REGISTRIES))?;
-            Ok(Some(DockerConfig { auths }))
-        }
+        (Some(whole), _) => read_json(WHOLE, &whole.0).map(Some),
+        (None, Some(registries)) => Ok(Some(DockerConfig { auths: read_json(REGISTRIES, &registries.0)? })),
         (None, None) => Ok(None),
     }
+}
+
+/// As Docker reads its file: an empty one has no logins, only the first value counts, and of a repeated key the last.
+fn read_json<T: DeserializeOwned + Default>(key: &'static str, bytes: &[u8]) -> Result<T, PullSecretError> {
+    let first = serde_json::Deserializer::from_slice(bytes).into_iter::<serde_json::Value>().next().transpose();
+    let value = first.map_err(|source| PullSecretError::Json { key, source })?.unwrap_or_default();
+
+    let typed = serde_json::from_value::<Option<T>>(with_lowercase_keys(value));
+    Ok(typed.map_err(|_quoting| PullSecretError::Type(key))?.unwrap_or_default())
+}
+
+/// Go matches the names of fields in any case. The other keys are hosts and repositories, in which case means nothing.
+fn with_lowercase_keys(value: serde_json::Value) -> serde_json::Value {
+    let serde_json::Value::Object(fields) = value else { return value };
+    fields.into_iter().map(|(name, field)| (name.to_lowercase(), with_lowercase_keys(field))).collect()
 }
 
 /// What to do about a pull that has failed with this message of the runtime.
@@ -417,10 +430,10 @@ fn registry_of(image: &str) -> &str {
     }
 }
 
-#[derive(Deserialize)]
+/// Go accepts null for anything.
+#[derive(Default, Deserialize)]
 struct DockerConfig {
-    #[serde(default)]
-    auths: BTreeMap<String, DockerAuth>,
+    auths: Option<BTreeMap<String, Option<DockerAuth>>>,
 }
 
 #[derive(Deserialize)]
@@ -435,7 +448,7 @@ impl DockerConfig {
     /// Those whose place the image is below, with the length of what fits. A broken entry is an error only if it leaves none.
     fn credentials(self, image: &str) -> Result<Vec<(usize, AuthConfig)>, PullSecretError> {
         let (mut found, mut broken) = (Vec::new(), None);
-        for (key, entry) in self.auths {
+        for (key, entry) in self.auths.into_iter().flatten().filter_map(|(key, entry)| Some((key, entry?))) {
             match closeness(&key, image).map(|closeness| (closeness, entry.credentials(&key))) {
                 Some((closeness, Ok(auth))) => found.push((closeness, auth)),
                 Some((_, Err(error))) => broken = Some(error),
@@ -456,7 +469,8 @@ fn closeness(key: &str, image: &str) -> Option<usize> {
     let registry = registry_of(image);
     let name = image.strip_prefix(registry).unwrap_or(image).trim_start_matches('/');
     let is_default = DEFAULT_REGISTRY.contains(&registry) && DEFAULT_REGISTRY.contains(&host);
-    ((is_default || is_host(host, registry)) && name.starts_with(path)).then_some(host.len() + path.len())
+    ((is_default || is_host(&host.to_lowercase(), &registry.to_lowercase())) && name.starts_with(path))
+        .then_some(host.len() + path.len())
 }
 
 fn is_host(pattern: &str, host: &str) -> bool {
@@ -538,6 +552,26 @@ mod tests {
         let auths = r#"{"auths": {"r.example": {"auth": "YW5u\nOng=\n"}, "r.example/a": {"auth": "YW5uOng"}, "*.example": {"auth": "?"}}}"#;
         let found = serde_json::from_str::<DockerConfig>(auths).unwrap().credentials("r.example/a").unwrap();
         assert_eq!(found.into_iter().map(|(_, auth)| auth.username + &auth.password).collect::<Vec<_>>(), ["annx"; 2]);
+    }
+
+    #[test]
+    fn a_file_is_read_as_docker_reads_it() {
+        let logins = |text: &str| {
+            let found =
+                read_json::<DockerConfig>("JSON", text.as_bytes()).and_then(|file| file.credentials("R.example/a"));
+            let login = |(_, auth): (usize, AuthConfig)| format!("{}:{}", auth.username, auth.password);
+            found.map_or_else(|error| error.to_string(), |found| found.into_iter().map(login).collect())
+        };
+
+        for (text, expected) in [
+            (" \n", ""),
+            (r#"{"auths": null, "credsStore": "pass"}"#, ""),
+            (r#"{"Auths": {"other.example": null, "R.example": {"Username": "ann", "PASSWORD": "X"}}}"#, "ann:X"),
+            (r#"{"auths": {"r.example": {"auth": "?", "auth": "YTpi", "email": null}}} {}"#, "a:b"),
+            (r#"{"auths": {"r.example": {"password": 123456}}}"#, "JSON: a field has the wrong type"),
+        ] {
+            assert_eq!(logins(text), expected, "{text}");
+        }
     }
 
     #[test]
