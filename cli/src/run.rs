@@ -15,5 +15,6 @@ pub(crate) mod manifests;
 pub(crate) mod node_agent;
 pub(crate) mod node_config;
 mod rehearsal;
+pub(crate) mod simulation;
 mod validators;
 mod volume_backups;

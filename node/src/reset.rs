@@ -62,6 +62,11 @@ pub struct Reset {
     _locks: (agent::DirectoryLock, Option<UnixListener>),
 }
 
+/// Whether the node whose directory is `root` has had real containers since its last reset.
+pub fn has_run_containers(root: &Path) -> bool {
+    root.join(FOOTPRINT_FILE).exists()
+}
+
 impl Reset {
     /// `root` is the node's directory.
     pub async fn prepare(root: &Path, with_volumes: bool) -> Result<Self, ResetError> {

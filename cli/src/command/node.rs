@@ -18,6 +18,7 @@ use crate::flags::{self, default_paths};
 use crate::process::{logging, memory, replace, shutdown};
 use crate::run::control_plane::report_unfinished;
 use crate::run::node_agent::{self, Place};
+use crate::run::simulation;
 
 pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
     if flags.simulated_nodes.is_some() || flags.simulated_nodes_from.is_some() {
@@ -58,6 +59,9 @@ fn joining(flags: &Node) -> anyhow::Result<Joining> {
         bail!(
             "--without node: nothing would be left of `quorate node`; do not start it, or leave that part out of the list"
         );
+    }
+    if simulation::is_unrequested(&flags.agent) {
+        return Err(simulation::refusal("it joins a cluster"));
     }
     node_agent::check(&flags.agent, &flags.without)?;
     if let Some(token) = &flags.token {

@@ -21,7 +21,7 @@ use crate::flags::{self, default_paths};
 use crate::process::{logging, replace, shutdown};
 use crate::run::control_plane::{ControlPlane, Membership, Upgrades, report_unfinished};
 use crate::run::node_agent::{self, Place};
-use crate::run::{former_node, manifests};
+use crate::run::{former_node, manifests, simulation};
 
 /// The node's first certificates are asked for at once.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
@@ -96,6 +96,9 @@ impl Home {
         if flags.api.hub && flags.node.runtime.is_some_and(|runtime| runtime != RuntimeKind::None) {
             anyhow::bail!("--runtime: a hub has no node; leave out either --runtime or --hub");
         }
+        if simulates_by_default(flags) {
+            simulation::check_machine(flags.api.listen, &data_dir)?;
+        }
         if has_node(flags) {
             node_agent::check(&flags.node, &flags.api.without)?;
         } else {
@@ -134,6 +137,10 @@ fn has_node(flags: &Up) -> bool {
         && node_agent::runtime_kind(&flags.node) != RuntimeKind::None
 }
 
+fn simulates_by_default(flags: &Up) -> bool {
+    has_node(flags) && simulation::is_unrequested(&flags.node)
+}
+
 fn has_real_pods(flags: &Up) -> bool {
     has_node(flags) && node_agent::runtime_kind(&flags.node) == RuntimeKind::Containerd
 }
@@ -164,13 +171,19 @@ async fn live(
     scope: &Scope,
 ) -> anyhow::Result<()> {
     control_plane.ready().await?;
+    let client = kube::Client::new(control_plane.server.in_process(Identity::api_server(), None), "default");
+    let real_node = if simulates_by_default(flags) {
+        simulation::check_nodes(&client, env).await?.left_future()
+    } else {
+        std::future::pending().right_future()
+    };
+
     announce_ready(&place.kubeconfig, flags.api.hub);
     if !has_node(flags) {
         control_plane.route_to_pods(&flags.api)?;
         replace::report_healthy();
         return std::future::pending().await;
     }
-    let client = kube::Client::new(control_plane.server.in_process(Identity::api_server(), None), "default");
     let mut joining = Joining {
         node: place.name.clone(),
         addresses: vec![node_agent::address(&flags.node)],
@@ -225,7 +238,10 @@ async fn live(
     }
     let has_new_range = membership.replace_refused_range(config.registration.range_refused.clone(), env);
     scope.spawn_until_cancelled("pod-range", has_new_range.map(|()| shutdown::restart()));
-    Err(node_agent::start(config, client, env, scope).await)
+    tokio::select! {
+        failure = node_agent::start(config, client, env, scope) => Err(failure),
+        refusal = real_node => Err(refusal),
+    }
 }
 
 fn announce_ready(kubeconfig: &Path, is_hub: bool) {
