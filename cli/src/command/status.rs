@@ -26,7 +26,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
             }
             let status = ask(&client, &clock).await?;
             if !flags.can_lose.is_empty() {
-                return Ok((can_lose::answer(client, &status, &flags.can_lose, Env::real()).await?, Vec::new()));
+                return Ok((can_lose::answer(client, &status, flags, Env::real()).await?, Vec::new()));
             }
             if is_hub(client).await {
                 footer = "\nThis is a federation hub; `quorate federation status` shows its clusters.\n";

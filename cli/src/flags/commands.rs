@@ -250,7 +250,7 @@ pub(crate) struct Server {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeFlags {
-    /// The container runtime [default: containerd as root, else simulated].
+    /// The container runtime [default: containerd; without root, simulated for an `up` that has no real node].
     #[arg(long, value_enum)]
     pub runtime: Option<RuntimeKind>,
     /// The socket of an existing containerd, whose pods outlive the agent [default: the node runs its own].
@@ -370,9 +370,12 @@ pub(crate) struct Status {
     pub client: Client,
     #[command(flatten)]
     pub store: crate::flags::endpoints::Endpoints,
-    /// Exit with 0 only if quorum, disruption budgets and capacity would survive the loss of these members, nodes or zones.
+    /// Exit with 0 only if quorum, workloads, disruption budgets and capacity would survive the loss of these members, nodes or zones.
     #[arg(long, value_name = "[KIND/]NAME", value_delimiter = ',', conflicts_with_all = ["endpoints", "output"])]
     pub can_lose: Vec<String>,
+    /// With --can-lose, accept that a workload has no pod until its node returns, and that pods without a controller are lost.
+    #[arg(long, requires = "can_lose")]
+    pub allow_downtime: bool,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -139,6 +139,11 @@ async fn budgets_and_capacity_decide_what_can_be_lost_and_a_bundle_has_no_secret
         "would find no capacity: 0/1 nodes are available: 1 Insufficient cpu",
     );
     place.await_output("status --can-lose n-0", "yes: the cluster can lose n-0");
+    let bare = json!({"nodeName": "n-0", "containers": [{"name": "c", "image": "web"}]});
+    create("/api/v1/namespaces/default/pods", bare).await;
+    place
+        .await_output("status --can-lose n-0", "Pod default/web would have no pod left; --allow-downtime accepts that");
+    place.await_output("status --can-lose n-0 --allow-downtime", "yes: the cluster can lose n-0");
     create("/apis/policy/v1/namespaces/default/poddisruptionbudgets", json!({"minAvailable": 3, "selector": selector}))
         .await;
     place.await_output("status --can-lose n-0,n-1", "the disruption budget default/web allows 0 of");

@@ -6,20 +6,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::BoxFuture;
 use quorate_api::requests::{CPU, MEMORY};
 use quorate_env::Env;
+use quorate_reflector::client::{Resource, items, text};
 use serde_json::Value;
 
 use super::why::{LIST_TIMEOUT, WhyError, snapshot};
 use crate::api::{self, PODS, condition};
 use crate::filter::{Filter, FilterSet};
 use crate::pod::PodInfo;
+use crate::profile;
 use crate::schedule::{Decision, schedule};
 use crate::view::View;
-use crate::{profile, sample};
+
+/// The controllers whose pod template can name a node.
+static TEMPLATES: [Resource; 3] = [
+    Resource::new("apps/v1", "replicasets", "ReplicaSet"),
+    Resource::new("apps/v1", "statefulsets", "StatefulSet"),
+    Resource::new("v1", "replicationcontrollers", "ReplicationController"),
+];
 
 #[derive(Debug, Default)]
 pub struct Loss {
     /// Budgets that it would break, and pods for which no node has the capacity.
     pub objections: Vec<String>,
+    /// Workloads that would have no pod left, whatever the capacity.
+    pub outages: Vec<String>,
     /// Pods that would stay down whatever the capacity.
     pub notes: Vec<String>,
 }
@@ -27,33 +37,90 @@ pub struct Loss {
 /// A pod of a lost node, as its replacement would be.
 struct Displaced {
     pod: PodInfo,
+    workload: String,
     is_ready: bool,
+}
+
+/// What the scheduler's view lacks.
+#[derive(Default)]
+struct Census {
+    displaced: Vec<Displaced>,
+    /// Workloads with a ready pod on a node that stays.
+    surviving: BTreeSet<String>,
+    /// Controllers whose template names a lost node, so that their pods bypass the scheduler.
+    pinned: BTreeSet<String>,
 }
 
 pub fn loss(client: kube::Client, nodes: BTreeSet<String>, env: Env) -> BoxFuture<'static, Result<Loss, WhyError>> {
     Box::pin(async move {
         let mut view = snapshot(client.clone(), profile::DEFAULT_NAME, &env, LIST_TIMEOUT).await?;
-        let mut pods = Vec::new();
-        let mut visit = |pod: &Value| {
-            let is_lost = pod["spec"]["nodeName"].as_str().is_some_and(|node| nodes.contains(node));
-            pods.extend(is_lost.then(|| Displaced::read(pod)).flatten());
-        };
-        api::each(&api::client(client, env), &PODS, "", &mut visit).await.map_err(|_cause| WhyError::NotListed)?;
-        Ok(assess(&mut view, &nodes, pods))
+        let client = api::client(client, env);
+
+        let mut census = Census::default();
+        let mut visit = |pod: &Value| census.add_pod(pod, &nodes);
+        api::each(&client, &PODS, "", &mut visit).await.map_err(|_cause| WhyError::NotListed)?;
+        for resource in &TEMPLATES {
+            let mut visit = |controller: &Value| census.add_controller(&resource.kind, controller, &nodes);
+            api::each(&client, resource, "", &mut visit).await.map_err(|_cause| WhyError::NotListed)?;
+        }
+
+        Ok(assess(&mut view, &nodes, census))
     })
 }
 
-impl Displaced {
-    /// Its replacement would get claims of its own, which cannot be tried.
-    fn read(pod: &Value) -> Option<Self> {
-        let mut unbound = pod.clone();
-        unbound["spec"].as_object_mut()?.retain(|field, _| field != "nodeName" && field != "resourceClaims");
-        let own = PodInfo::from_json(&unbound).ok().filter(|own| !own.finished && !own.deleting)?;
-        Some(Self { pod: own, is_ready: condition(pod, "Ready")["status"] == "True" })
+impl Census {
+    fn add_pod(&mut self, pod: &Value, lost: &BTreeSet<String>) {
+        let is_ready = condition(pod, "Ready")["status"] == "True";
+
+        if lost.contains(text(pod, "/spec/nodeName")) {
+            self.displaced.extend(replacement(pod).map(|own| Displaced {
+                pod: own,
+                workload: workload(pod),
+                is_ready,
+            }));
+        } else if is_ready && pod["metadata"]["deletionTimestamp"].is_null() {
+            self.surviving.insert(workload(pod));
+        }
+    }
+
+    fn add_controller(&mut self, kind: &str, controller: &Value, lost: &BTreeSet<String>) {
+        if lost.contains(text(controller, "/spec/template/spec/nodeName")) {
+            self.pinned.insert(label(
+                kind,
+                text(controller, "/metadata/namespace"),
+                text(controller, "/metadata/name"),
+            ));
+        }
     }
 }
 
-fn assess(view: &mut View, nodes: &BTreeSet<String>, mut pods: Vec<Displaced>) -> Loss {
+/// It would get claims of its own, which cannot be tried.
+fn replacement(pod: &Value) -> Option<PodInfo> {
+    let mut unbound = pod.clone();
+    unbound["spec"].as_object_mut()?.retain(|field, _| field != "nodeName" && field != "resourceClaims");
+    PodInfo::from_json(&unbound).ok().filter(|own| !own.finished && !own.deleting)
+}
+
+/// The pod's controller, or the pod itself. The ReplicaSets of one Deployment count as one.
+fn workload(pod: &Value) -> String {
+    let namespace = text(pod, "/metadata/namespace");
+    let Some(owner) = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true) else {
+        return label("Pod", namespace, text(pod, "/metadata/name"));
+    };
+
+    let name = text(owner, "/name");
+    match name.strip_suffix(&format!("-{}", text(pod, "/metadata/labels/pod-template-hash"))) {
+        Some(deployment) if owner["kind"] == "ReplicaSet" => label("Deployment", namespace, deployment),
+        _ => label(text(owner, "/kind"), namespace, name),
+    }
+}
+
+fn label(kind: &str, namespace: &str, name: &str) -> String {
+    format!("{kind} {namespace}/{name}")
+}
+
+fn assess(view: &mut View, nodes: &BTreeSet<String>, census: Census) -> Loss {
+    let Census { displaced: mut pods, mut surviving, pinned } = census;
     let (mut loss, mut disrupted) = (Loss::default(), BTreeMap::new());
     for Displaced { pod, .. } in pods.iter().filter(|own| own.is_ready) {
         for (key, budget) in view.preemption.budgets_of(pod) {
@@ -70,25 +137,112 @@ fn assess(view: &mut View, nodes: &BTreeSet<String>, mut pods: Vec<Displaced>) -
     for node in nodes {
         view.remove_node(node);
     }
-    pods.retain(|own| sample::named_node(&own.pod).is_none());
+
     pods.sort_by_key(|Displaced { pod, .. }| Reverse((pod.priority, pod.requests.get(CPU), pod.requests.get(MEMORY))));
-    for (sequence, Displaced { pod, .. }) in (0..).zip(pods) {
+    let mut stranded = BTreeSet::new();
+    for (sequence, Displaced { pod, workload, .. }) in (0..).zip(pods) {
         let name = format!("pod {}/{}", pod.key.0, pod.key.1);
-        if pod.controller.is_none() {
-            loss.notes.push(format!("{name} has no controller, and would not be replaced"));
-            continue;
-        }
-        match schedule(&profile::DEFAULT, view, &pod, sequence) {
-            Decision::Bind { node } => view.put_pod(PodInfo { node_name: node, ..pod }),
-            Decision::Unschedulable(mut diagnosis) => {
-                diagnosis.preemption = None;
-                if diagnosis.rules.intersects(FilterSet::new(&[Filter::Resources])) {
-                    loss.objections.push(format!("{name} would find no capacity: {diagnosis}"));
-                } else {
-                    loss.notes.push(format!("{name} would wait for its node: {diagnosis}"));
-                }
+        let note = match &pod.controller {
+            // Daemons and static pods belong to their machine.
+            Some(owner) if matches!(owner.kind.as_str(), "DaemonSet" | "Node") => continue,
+            None => format!("{name} has no controller, and would not be replaced"),
+            Some(owner) if pinned.contains(&label(&owner.kind, &pod.key.0, &owner.name)) => {
+                format!("{name} would wait for its node, which its template names")
             }
-        }
+            Some(_) => match schedule(&profile::DEFAULT, view, &pod, sequence) {
+                Decision::Bind { node } => {
+                    view.put_pod(PodInfo { node_name: node, ..pod });
+                    surviving.insert(workload);
+                    continue;
+                }
+                Decision::Unschedulable(mut diagnosis) => {
+                    diagnosis.preemption = None;
+                    if diagnosis.rules.intersects(FilterSet::new(&[Filter::Resources])) {
+                        loss.objections.push(format!("{name} would find no capacity: {diagnosis}"));
+                        continue;
+                    }
+                    format!("{name} would wait for its node: {diagnosis}")
+                }
+            },
+        };
+        loss.notes.push(note);
+        stranded.insert(workload);
     }
+
+    loss.outages =
+        stranded.difference(&surviving).map(|workload| format!("{workload} would have no pod left")).collect();
     loss
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::node::NodeInfo;
+
+    /// A ready pod that only `node` can run. `owner` is `KIND/NAME`, or empty.
+    fn pod(name: &str, owner: &str, node: &str) -> Value {
+        let owner = owner
+            .split_once('/')
+            .map(|(kind, name)| json!({"apiVersion": "v1", "kind": kind, "name": name, "controller": true}));
+        let labels = json!({"pod-template-hash": name});
+        json!({
+            "metadata": {"namespace": "shop", "name": name, "labels": labels, "ownerReferences": Vec::from_iter(owner)},
+            "spec": {"nodeName": node, "nodeSelector": {"host": node}, "containers": [{}]},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        })
+    }
+
+    fn without(mut pod: Value, part: &str, field: &str) -> Value {
+        pod[part].as_object_mut().unwrap().remove(field);
+        pod
+    }
+
+    /// Of the nodes `a` and `b`, `a` is lost. The template of the StatefulSet `named` names it.
+    fn outages(pods: &[Value]) -> Vec<String> {
+        let mut view = View::default();
+        for name in ["a", "b"] {
+            let allocatable = json!({"cpu": "4", "memory": "8Gi", "pods": "10"});
+            let node = json!({"metadata": {"name": name, "labels": {"host": name}}, "spec": {}, "status": {"allocatable": allocatable}});
+            view.put_node(NodeInfo::from_json(&node).unwrap());
+        }
+
+        let lost = BTreeSet::from(["a".to_owned()]);
+        let mut census = Census::default();
+        let named = json!({"metadata": {"namespace": "shop", "name": "named"}, "spec": {"template": {"spec": {"nodeName": "a"}}}});
+        census.add_controller("StatefulSet", &named, &lost);
+        for pod in pods {
+            census.add_pod(pod, &lost);
+        }
+
+        assess(&mut view, &lost, census).outages
+    }
+
+    #[test]
+    fn a_workload_without_a_ready_or_replaceable_pod_is_an_outage() {
+        let only = pod("db-0", "StatefulSet/db", "a");
+        let unready = without(pod("db-1", "StatefulSet/db", "b"), "status", "conditions");
+        let named = without(pod("named-0", "StatefulSet/named", "a"), "spec", "nodeSelector");
+
+        assert_eq!(
+            outages(&[only, unready, named, pod("bare", "", "a"), pod("h1", "ReplicaSet/web-h1", "a")]),
+            ["Deployment shop/web", "Pod shop/bare", "StatefulSet shop/db", "StatefulSet shop/named"]
+                .map(|workload| format!("{workload} would have no pod left"))
+        );
+    }
+
+    #[test]
+    fn replicas_replacements_daemons_and_static_pods_are_no_outage() {
+        let pods = [
+            pod("db-0", "StatefulSet/db", "a"),
+            pod("db-1", "StatefulSet/db", "b"),
+            pod("old", "ReplicaSet/web-old", "a"),
+            pod("new", "ReplicaSet/web-new", "b"),
+            without(pod("free", "Job/free", "a"), "spec", "nodeSelector"),
+            pod("daemon", "DaemonSet/daemon", "a"),
+            pod("static", "Node/a", "a"),
+        ];
+        assert_eq!(outages(&pods), [""; 0]);
+    }
 }

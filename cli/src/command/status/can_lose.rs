@@ -9,31 +9,33 @@ use quorate_operations::backup_age::loss_notes;
 use quorate_operations::status::{Member, Role, Status};
 use quorate_reflector::client::Client;
 
+use crate::flags::commands::Status as Flags;
+
 /// Lines of each kind that are printed; the rest are counted.
 const SHOWN: usize = 10;
 
 /// The text for a yes. A no is an error, so that its exit status stops a reboot tool as a failure to ask does.
-pub(super) async fn answer(
-    client: kube::Client,
-    status: &Status,
-    targets: &[String],
-    env: Env,
-) -> anyhow::Result<String> {
+pub(super) async fn answer(client: kube::Client, status: &Status, flags: &Flags, env: Env) -> anyhow::Result<String> {
     if let Some(why) = &status.nodes_unknown {
         bail!("cannot tell, because the nodes are not known: {why}");
     }
-    let (members, nodes) = resolve(status, targets)?;
+    let (members, nodes) = resolve(status, &flags.can_lose)?;
     let (mut objections, mut notes) = (Vec::from_iter(quorum_objection(status, &members)), Vec::new());
     let mut backups = Vec::new();
     if !nodes.is_empty() {
         backups = loss_notes(&Client::new(client.clone(), env.clone()), &nodes).await;
         let loss = quorate_scheduler::loss(client, nodes, env).await?;
         objections.extend(loss.objections);
-        notes = loss.notes;
+        if flags.allow_downtime {
+            notes.extend(loss.outages);
+        } else {
+            objections.extend(loss.outages.iter().map(|outage| format!("{outage}; --allow-downtime accepts that")));
+        }
+        notes.extend(loss.notes);
     }
     notes.extend(status.members.iter().filter_map(problem));
     let notes = list("note: ", &notes) + &list("note: ", &backups);
-    let what = targets.join(" and ");
+    let what = flags.can_lose.join(" and ");
     if objections.is_empty() {
         return Ok(format!("yes: the cluster can lose {what}{notes}\n"));
     }
