@@ -1,11 +1,12 @@
 //! Reads and writes kubeconfig files. Entries stay JSON, so that fields unknown here survive a copy.
-//!
-//! A command that only connects leaves loading to its client library, which also resolves paths and credential plugins.
+
+mod load;
 
 use std::fmt;
 
 use serde_json::{Map, Value, json};
 
+pub use self::load::decode;
 use crate::codec::{DecodeError, FieldValidation, yaml};
 
 /// One of the three lists of named entries.
@@ -47,6 +48,8 @@ impl From<Value> for Kubeconfig {
 impl Kubeconfig {
     /// From YAML or JSON.
     pub fn parse(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let text = decode(bytes);
+        let bytes = text.as_deref().map_or(bytes, str::as_bytes);
         Ok(yaml::decode(bytes, None, FieldValidation::Ignore)?.value.into())
     }
 
@@ -134,10 +137,9 @@ impl Kubeconfig {
     }
 }
 
-/// Why a client library refused this text, without quoting any of it.
+/// Why this text cannot be parsed, without quoting any of it.
 pub fn problem(text: &str) -> String {
-    let wrong_type = || "a field has the wrong type; `kubectl config view` names it".to_owned();
-    crate::config_file::document(text).err().unwrap_or_else(wrong_type)
+    crate::config_file::document(text).err().unwrap_or_else(|| "invalid YAML".to_owned())
 }
 
 fn fields_yaml(fields: &Value) -> String {

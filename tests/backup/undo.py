@@ -50,7 +50,7 @@ class Namespace:
 
     def restore(self, moment: str, *words: str, status: int = 0) -> str:
         done = attempt(QUORATE, "restore", "-n", self.name, f"--to-time={moment}", "--yes", *words)
-        output = done.stdout + done.stderr
+        output = done.stderr + done.stdout
         with open("plans", "a") as plans:
             print(output, file=plans)
         assert done.returncode == status, output

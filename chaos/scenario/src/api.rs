@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::KubeConfigOptions;
+use quorate_api::kubeconfig::Kubeconfig;
 use quorate_env::Env;
 use quorate_lab::await_until::await_uninterrupted;
 use quorate_reflector::client::{Client, Error, Pages, Request, items};
@@ -60,11 +61,16 @@ pub(crate) struct Api {
 
 pub(crate) fn config(kubeconfig: &Path, context: Option<&str>, handle: &Handle) -> Result<kube::Config> {
     let unusable = || format!("cannot use the kubeconfig {}", kubeconfig.display());
-    let text = std::fs::read_to_string(kubeconfig).with_context(unusable)?;
-    let problem = |_quoting| anyhow::anyhow!(quorate_api::kubeconfig::problem(&text));
-    let file = Kubeconfig::read_from(kubeconfig).map_err(problem).with_context(unusable)?;
-    let options = KubeConfigOptions { context: context.map(str::to_owned), ..KubeConfigOptions::default() };
-    handle.block_on(kube::Config::from_custom_kubeconfig(file, &options)).with_context(unusable)
+    let bytes = std::fs::read(kubeconfig).with_context(unusable)?;
+    let file = Kubeconfig::of_file(&bytes, &std::path::absolute(kubeconfig)?).and_then(|mut file| {
+        if let Some(context) = context {
+            file.use_context(context);
+        }
+        file.minify()?.typed()
+    });
+    let file = file.map_err(anyhow::Error::msg).with_context(unusable)?;
+
+    handle.block_on(kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default())).with_context(unusable)
 }
 
 impl Api {

@@ -13,7 +13,7 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
     let mut command = crate::flags::tilde::in_paths(super::help::command());
     let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    crate::flags::kubeconfig::remember_context(&matches);
+    crate::flags::kubeconfig::remember(&matches);
     let api = match &mut cli.command {
         Command::Up(flags) => &mut flags.api,
         Command::Server(flags) => &mut flags.api,

@@ -24,7 +24,7 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
         let config =
             balancer::Config { listen: flags.listen, members: members.clone(), probe, probes_on_demand: false };
         let credentials = match &flags.kubeconfig {
-            Some(path) => Some(command::token::configure(Some(path)).await?),
+            Some(path) => Some(command::token::configure(Some(path))?),
             None => failover::inherited_credentials().await?,
         };
         let handle = balancer::start(config, &env, &scope).await?;

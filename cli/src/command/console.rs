@@ -43,10 +43,10 @@ pub(crate) fn run(flags: &Console) -> anyhow::Result<()> {
     command::block_on_all(async {
         let path = flags.kubeconfig.as_deref();
         let config = quorate_console::Config {
-            cluster: command::token::configure(path).await?,
+            cluster: command::token::configure(path)?,
             listen: flags.listen,
             explain,
-            title: flags::kubeconfig::load(path)?.current_context,
+            title: Some(flags::kubeconfig::select(path)?.kubeconfig.current_context().to_owned()),
             namespace: flags.namespace.clone(),
         };
         let (env, scope) = (Env::real(), Scope::root("console"));

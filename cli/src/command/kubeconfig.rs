@@ -7,7 +7,7 @@ use quorate_api::kubeconfig::Section;
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_pki::identity::CLUSTER_ADMINS;
 use quorate_env::Env;
-use quorate_operations::kubeconfig::{CLUSTER, USER, names, render, save};
+use quorate_operations::kubeconfig::{CLUSTER, USER, names, render};
 
 use crate::flags::commands::Kubeconfig;
 use crate::flags::default_paths;
@@ -37,9 +37,17 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         text = names::rename(&text, &[names::cluster_entry(Some(name))])?;
     }
     match &flags.out {
-        Some(path) => save(&text, "--out", path, &env),
+        Some(path) => save(&text, path),
         None => Ok(super::print(&text)?),
     }
+}
+
+/// Writes the file of `--out`.
+pub(super) fn save(text: &str, out: &Path) -> anyhow::Result<()> {
+    if let Some(copied) = quorate_operations::kubeconfig::save(text, "--out", out)? {
+        quorate_terminal::answer::diagnostic(&copied);
+    }
+    Ok(())
 }
 
 /// Whether a kubeconfig may be written to `path`, which `flag` has named: not over what somebody else has in it.

@@ -34,7 +34,7 @@ pub(crate) fn run(task: &PodRanges) -> anyhow::Result<()> {
         }
     };
     command::block_on(async {
-        let config = command::token::configure(flags.kubeconfig.as_deref()).await?;
+        let config = command::token::configure(flags.kubeconfig.as_deref())?;
         let answer = client::Client::new(kube::Client::try_from(config)?, Env::real()).request(&request).await;
         let ranges = answer.map_err(|error| match error.code() {
             Some(404) => anyhow::anyhow!("the member runs a release without this command; upgrade it"),

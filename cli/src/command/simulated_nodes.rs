@@ -29,7 +29,7 @@ pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
-        let cluster = command::token::configure(flags.kubeconfig.as_deref()).await?;
+        let cluster = command::token::configure(flags.kubeconfig.as_deref())?;
         let access = access(flags.simulated_access, &cluster).await?;
         let client = crate::client::multiplexed::client(cluster)?;
         let scope = Scope::root("simulated-nodes");

@@ -6,8 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
-use kube::config::KubeConfigOptions;
-use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver_auth::authenticate::bootstrap_token;
 use quorate_apiserver_pki as pki;
@@ -143,9 +141,10 @@ pub(crate) async fn create(
 }
 
 /// A client from a kubeconfig, and the digest of the authority that it trusts.
+#[expect(clippy::unused_async, reason = "the client spawns a task, so it must be built inside the runtime")]
 pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, String)> {
-    let files = kubeconfig::files(flags.kubeconfig.as_deref())?;
-    let config = configure(flags.kubeconfig.as_deref()).await?;
+    let files = &kubeconfig::select(flags.kubeconfig.as_deref())?.files;
+    let config = configure(flags.kubeconfig.as_deref())?;
     let authorities = config.root_cert.clone().unwrap_or_default();
     let first = authorities.first().with_context(|| format!("{files}: no certificate authority"))?;
     let ca_hash = pki::digest(first);
@@ -153,13 +152,10 @@ pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, Str
 }
 
 /// The settings of a client. `flag` is the value of `--kubeconfig`.
-pub(crate) async fn configure(flag: Option<&Path>) -> anyhow::Result<kube::Config> {
-    let files = kubeconfig::files(flag)?;
-    let hint = || format!("{files}: name the cluster's kubeconfig with --kubeconfig");
-    let file = files.load(kubeconfig::context())?;
-    let names_proxy = Kubeconfig::from(serde_json::to_value(&file)?).current(Section::Cluster)["proxy-url"].is_string();
-    let mut config =
-        kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(hint)?;
+pub(crate) fn configure(flag: Option<&Path>) -> anyhow::Result<kube::Config> {
+    let selection = kubeconfig::select(flag)?;
+    let names_proxy = selection.cluster()["proxy-url"].is_string();
+    let mut config = selection.config()?;
     // Members wait for a leader themselves. Whoever types a command is told that there is none.
     config.default_retry = false;
     // `HTTPS_PROXY` is set on many machines for their image pulls; members are reached directly.

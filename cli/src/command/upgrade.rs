@@ -57,7 +57,7 @@ pub(crate) fn run(flags: &Upgrade) -> anyhow::Result<()> {
 
     command::block_on(async {
         let env = Env::real();
-        let config = command::token::configure(flags.kubeconfig.as_deref()).await?;
+        let config = command::token::configure(flags.kubeconfig.as_deref())?;
         let options = Options {
             machines: flags.machines.clone(),
             timeout: flags.timeout,

@@ -7,6 +7,10 @@ use quorate_api::kubeconfig::{Kubeconfig, Section};
 use serde_json::json;
 
 use crate::process::{Running, quorate, refusal, said};
+use crate::rootless::unprivileged;
+
+const OTHER_CLUSTER: &str = "current-context: c\ncontexts: [{name: c, context: {cluster: k}}]\n\
+                             clusters: [{name: k, cluster: {server: 'https://127.0.0.1:1'}}]";
 
 fn within(home: &Path, words: &str) -> Command {
     let mut command = quorate(words);
@@ -45,6 +49,35 @@ fn the_kubeconfigs_of_two_clusters_merge() {
 
     let expected = "eu.kc:us.kc has no context \"asia\"; use one of: kubernetes-admin@quorate, eu, us";
     assert_eq!(refusal(status(" --context asia")), expected);
+}
+
+#[test]
+fn a_command_that_writes_names_its_cluster_and_refuses_to_differ_from_kubectl() {
+    let home = tempfile::tempdir().unwrap();
+    let _cluster = up(home.path(), "eu", " --name eu");
+    let file = Kubeconfig::parse(&std::fs::read(home.path().join("eu.kc")).unwrap()).unwrap();
+    let server = file.current(Section::Cluster)["server"].as_str().unwrap();
+
+    let named = format!("using cluster {server} (context eu of eu.kc)\n");
+    for (words, expected) in [("token create", named.as_str()), ("token list", "")] {
+        let output = within(home.path(), &format!("{words} --kubeconfig eu.kc --context eu")).output().unwrap();
+        assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stderr)), (Some(0), expected.into()));
+    }
+
+    // Only a user other than root has a default data directory that a test can choose.
+    for (folder, name) in [(".local/share/quorate", "kubeconfig"), (".kube", "config")] {
+        std::fs::create_dir_all(home.path().join(folder)).unwrap();
+        let text = if name == "config" { OTHER_CLUSTER.to_owned() } else { file.to_yaml() };
+        std::fs::write(home.path().join(folder).join(name), text).unwrap();
+    }
+    for words in ["token create", "restore -n shop --to-time 1m --yes", "member remove eu", "federation drain eu"] {
+        let refused = refusal(unprivileged(home.path(), words));
+        assert!(
+            refused.starts_with("kubectl uses the cluster https://127.0.0.1:1 (context c of "),
+            "{words}: {refused}"
+        );
+    }
+    assert_eq!(said(unprivileged(home.path(), "token list")).lines().count(), 2, "the head and the first token");
 }
 
 /// The names of the clusters, users and contexts.

@@ -27,7 +27,9 @@ pub fn write<'a>(
         let fresh = Fresh::issued(env.clock.wall());
         if let Some(path) = path {
             let text = names::rename(&kubeconfig::render(pki, &server, USER, &pki.admin()?), &entries)?;
-            kubeconfig::save(&text, "--kubeconfig", path, env)?;
+            if let Some(copied) = kubeconfig::save(&text, "--kubeconfig", path)? {
+                tracing::warn!("{copied}");
+            }
         }
         anyhow::Ok(fresh)
     };

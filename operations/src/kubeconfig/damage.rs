@@ -2,24 +2,14 @@
 
 use std::path::Path;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quorate_api::kubeconfig::{Kubeconfig, Section, problem};
+use quorate_api::kubeconfig::{Kubeconfig, Section, decode, problem};
 
 /// UTF-8, or the UTF-16 that PowerShell writes and kubectl reads.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
-    let bytes = std::fs::read(path)?;
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
-    };
-
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    text.context("the text is not UTF-8; save the file as UTF-8")
+    Ok(decode(&std::fs::read(path)?).map_err(anyhow::Error::msg)?.into_owned())
 }
 
 /// Names the line that is not YAML, or the field of the context that is not base64.

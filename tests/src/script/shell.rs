@@ -150,12 +150,18 @@ fn compare(what: &str, prints: &str, output: &[u8], status: ExitStatus) -> Resul
     let with_status = prints.trim_end().strip_suffix(']').and_then(|rest| rest.rsplit_once('['));
     let (wanted, code) = with_status.and_then(|(text, code)| Some((text, code.parse().ok()?))).unwrap_or((prints, 0));
     let output = String::from_utf8_lossy(output);
-    let output: String = output.split_inclusive('\n').filter(|line| !is_own_cancellation(line)).collect();
+    let lines = output.split_inclusive('\n');
+    let output: String = lines.filter(|line| !is_own_cancellation(line) && !names_cluster(line)).collect();
     ensure!(
         status.code() == Some(code) && pattern::matches(wanted, &output),
         "{what}\n--- wanted\n{prints}--- found, with {status}\n{output}"
     );
     Ok(())
+}
+
+/// Every `quorate` command that writes begins with this line, which `cli/tests/it/kubeconfigs.rs` checks.
+fn names_cluster(line: &str) -> bool {
+    line.starts_with("using cluster https://")
 }
 
 /// client-go sometimes logs that its own program has stopped a watch, as `helm --wait` does when it is done.

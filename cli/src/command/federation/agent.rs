@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_env::{Env, Scope};
 use quorate_federation::client::api_client;
 use quorate_federation::credentials::proxy::Proxy;
@@ -122,10 +121,8 @@ pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<Member> {
         let config = kube::Config::incluster().context("cannot use the pod's service account")?;
         return Ok(Member { config, proxy: None });
     }
-    let files = flags::kubeconfig::files(kubeconfig)?;
-    let hint = || format!("{files}: name the member's kubeconfig with --kubeconfig");
-    let file = files.load(context)?;
-    let proxy = Proxy::of(Kubeconfig::from(serde_json::to_value(&file)?).current(Section::Cluster))
-        .map_err(anyhow::Error::msg)?;
-    Ok(Member { config: kube::Config::try_from(file).with_context(hint)?, proxy })
+
+    let selection = flags::kubeconfig::select(kubeconfig)?;
+    let proxy = Proxy::of(selection.cluster()).map_err(anyhow::Error::msg)?;
+    Ok(Member { config: selection.config()?, proxy })
 }

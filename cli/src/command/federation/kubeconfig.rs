@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_api::kubeconfig::{Kubeconfig as File, Section};
-use quorate_env::Env;
 use quorate_federation::client::text;
 use quorate_federation::cluster::{ALL, CLUSTERS};
 use serde_json::json;
@@ -31,16 +30,15 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         flags.hub.connect().await?.list(&CLUSTERS, "", "").await.context("cannot list the members")
     }))?;
     let names: Vec<&str> = clusters.items.iter().map(|cluster| text(cluster, "/metadata/name")).collect();
-    let own = serde_json::to_value(crate::flags::kubeconfig::load(flags.hub.kubeconfig.as_deref())?)?;
-    let yaml = contexts(&own.into(), &names).to_yaml();
+    let own = &crate::flags::kubeconfig::select(flags.hub.kubeconfig.as_deref())?.kubeconfig;
+    let yaml = contexts(own, &names).to_yaml();
     let Some(out) = &flags.out else { return Ok(command::print(&yaml)?) };
     ensure!(
         std::fs::read_to_string(out).map_or(true, |old| is_replaceable(&old)),
         "--out {}: this command did not write that file, and its content would be lost; name another",
         out.display()
     );
-    let written = quorate_apiserver_pki::write_private(out, yaml.as_bytes(), &Env::real());
-    written.with_context(|| format!("--out {}", out.display()))
+    command::kubeconfig::save(&yaml, out)
 }
 
 fn is_replaceable(old: &str) -> bool {

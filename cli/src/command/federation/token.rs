@@ -58,7 +58,7 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
 }
 
 async fn address(flags: &Token, hub: &Client) -> anyhow::Result<HubAddress> {
-    let config = kube::Config::try_from(flags::kubeconfig::load(flags.hub.kubeconfig.as_deref())?)?;
+    let config = flags::kubeconfig::select(flags.hub.kubeconfig.as_deref())?.config()?;
     let mut urls = flags.hub_url.clone();
     if urls.is_empty() {
         let own = hub_url(&config.cluster_url.to_string()).map_err(anyhow::Error::msg).context("the hub's server")?;
