@@ -246,7 +246,8 @@ impl<'a> Pod<'a> {
         for told in [self.of_status("/resources/requests"), self.of_status("/allocatedResources")] {
             let told = Resources::from_json(told)?;
             // The node counts the overhead in.
-            whole.raise_to(&told.iter().map(|(name, value)| (name.to_owned(), value - overhead.get(name))).collect());
+            let own = told.iter().map(|(name, value)| (name.to_owned(), value.saturating_sub(overhead.get(name))));
+            whole.raise_to(&own.collect());
         }
         Ok(Some(whole))
     }

@@ -23,7 +23,8 @@
 //! - a key takes memory only while it is in use (`fair_pool::tests`, `keyed_semaphore::tests`);
 //! - closing a scope cancels and joins all its tasks (`scope::tests::close_joins_children`);
 //! - a panic ends its task alone, is logged and counted, and told to the owner of its part
-//!   (`scope::tests::{a_panic_ends_its_task_alone_and_is_counted, a_failure_is_told_to_the_whole_part_and_not_beyond}`).
+//!   (`scope::tests::{a_panic_ends_its_task_alone_and_is_counted, a_failure_is_told_to_the_whole_part_and_not_beyond}`);
+//! - a panic in the work on one key holds back that key alone (`contain::tests`).
 //!
 //! Tasks: none of its own. Bounds: [`backoff::Backoff`] is capped by its `max`; [`blocking::THREADS_MAX`].
 
@@ -32,6 +33,7 @@ pub mod backoff;
 pub mod blocking;
 pub mod bugs;
 pub mod clock;
+pub mod contain;
 pub mod durable;
 pub mod fair_pool;
 pub mod grace;

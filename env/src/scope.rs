@@ -1,6 +1,5 @@
 //! Tasks with an owner: a scope cancels and joins what was spawned in it.
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -13,14 +12,25 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::{Clock, Pause};
+use crate::contain::{self, PANICS};
+use crate::{Backoff, Clock, Env, Pause};
 
-/// Tasks of this process that panicked, whichever scope they were in.
-static PANICS: AtomicU64 = AtomicU64::new(0);
+/// Between a failure of a supervised part and its next start; it grows while the part goes on failing.
+const RESTART_FIRST: Duration = Duration::from_millis(100);
+const RESTART_MAX: Duration = Duration::from_secs(30);
+/// How long the tasks of a failed part may take to end.
+const RESTART_CLOSE_LIMIT: Duration = Duration::from_secs(5);
 
-/// How many tasks of this process have panicked; a figure for its metrics.
+static RESTARTS: AtomicU64 = AtomicU64::new(0);
+
+/// How many panics this process has caught, in tasks or by [`contain`]; a figure for its metrics.
 pub fn panics() -> u64 {
     PANICS.load(Ordering::Relaxed)
+}
+
+/// How often a supervised part of this process has failed. No [`Scope::failed`] above the part shows it.
+pub fn restarts() -> u64 {
+    RESTARTS.load(Ordering::Relaxed)
 }
 
 /// Boxed at once, so that what surrounds a task is compiled once and not for each.
@@ -68,11 +78,6 @@ impl Registration {
     }
 }
 
-fn message(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -102,6 +107,43 @@ impl Scope {
     /// A child whose failure is its own: whoever made it awaits [`Scope::failed`] and decides what follows.
     pub fn part(&self, name: &str) -> Self {
         self.descendant(name, Arc::default())
+    }
+
+    /// Lets `start` spawn its tasks in a part of their own. After each failure of that part, ends its tasks and calls `start`
+    /// with a new one.
+    pub fn supervise(&self, name: &'static str, env: &Env, start: impl FnMut(&Scope) + Send + 'static) {
+        self.supervise_from(self.part(name), name, env, Box::new(start));
+    }
+
+    /// As [`Scope::supervise`], but the first start joins the tasks that `part` has already.
+    pub fn supervise_from(
+        &self,
+        mut part: Scope,
+        name: &'static str,
+        env: &Env,
+        mut start: Box<dyn FnMut(&Scope) + Send>,
+    ) {
+        let mut start = move |part: &Scope| {
+            if contain::contain(name, &(), || start(part)).is_err() {
+                part.fail(format!("{} has panicked at its start", part.name()));
+            }
+        };
+        start(&part);
+
+        let (scope, clock) = (self.clone(), env.clock.clone());
+        let mut backoff = Backoff::new(RESTART_FIRST, RESTART_MAX, env.random.clone());
+        self.spawn_until_cancelled(&format!("supervise-{name}"), async move {
+            loop {
+                let failure = part.failed().await;
+                RESTARTS.fetch_add(1, Ordering::Relaxed);
+                let unfinished = part.close(RESTART_CLOSE_LIMIT).await;
+                tracing::error!(component = name, failure, ?unfinished, "a component has failed; restarting it");
+
+                clock.sleep(backoff.next_delay()).await;
+                part = scope.part(name);
+                start(&part);
+            }
+        });
     }
 
     fn descendant(&self, name: &str, failure: Arc<Failure>) -> Self {
@@ -148,8 +190,7 @@ impl Scope {
         let registration = self.register(name);
         let task = self.0.tracker.track_future(async move {
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                PANICS.fetch_add(1, Ordering::Relaxed);
-                let (task, panic) = (registration.name(), message(&*panic));
+                let (task, panic) = (registration.name(), contain::count(&*panic));
                 tracing::error!(task, panic, "a task panicked");
                 registration.scope.fail(format!("{task} has panicked: {panic}"));
             }
@@ -287,6 +328,29 @@ mod tests {
         long.spawn_lasting_until_cancelled("forever", std::future::pending());
         assert_eq!(root.close(Duration::from_secs(5)).await, Vec::<String>::new());
         assert!(!long.0.failure.happened.is_cancelled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_supervised_part_that_panics_or_ends_is_started_again_alone() {
+        let root = Scope::root("root");
+        let neighbour = root.child("neighbour");
+        let (running, mut seen) = tokio::sync::watch::channel(0);
+
+        let mut starts = 0;
+        root.supervise("part", &Env::real(), move |part| {
+            starts += 1;
+            match starts {
+                1 => part.child("below").spawn("broken", async { panic!("as this test wants") }),
+                2 => part.spawn_lasting("ends", async {}),
+                3 => panic!("as this test wants"),
+                _ => running.send_modify(|seen| *seen = starts),
+            }
+        });
+
+        seen.changed().await.unwrap();
+        assert_eq!((*seen.borrow(), restarts()), (4, 3));
+        assert!(!neighbour.is_cancelled() && !root.0.failure.happened.is_cancelled());
+        assert_eq!(root.close(Duration::from_secs(5)).await, Vec::<String>::new());
     }
 
     #[tokio::test]
