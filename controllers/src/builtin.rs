@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_api::name::ObjectKey;
 use quorate_api::selector::LabelSelector;
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 use crate::control_loop::Controller;
 use crate::informer::Delta;
 use crate::kind::Kind;
-use crate::objects::{Pod, Projected};
+use crate::objects::{Pod, Projected, reference};
 use crate::plan::{Plan, Target};
 use crate::settings::Settings;
 
@@ -116,20 +115,6 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         controllers.push(Box::new(loadbalancer::controller()));
     }
     controllers
-}
-
-/// What an event is about.
-fn reference(kind: Kind, object: &impl Projected) -> ObjectReference {
-    let resource = kind.resource();
-    ObjectReference {
-        api_version: Some(resource.api_version()),
-        kind: Some(resource.kind.into_owned()),
-        name: Some(object.name().to_owned()),
-        namespace: object.metadata().namespace.clone(),
-        uid: object.metadata().uid.clone(),
-        resource_version: object.metadata().resource_version.clone(),
-        ..ObjectReference::default()
-    }
 }
 
 /// The reference by which an object is managed.

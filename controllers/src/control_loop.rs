@@ -2,6 +2,8 @@
 //!
 //! A pass waits until the cache shows what the last pass of the same key wrote, so that a plan never acts on a
 //! picture older than its own deeds: that is what keeps a ReplicaSet from creating a pod twice.
+//!
+//! A panic ends only its pass: the key rests, and its object gets an event.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,16 +13,20 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
+use quorate_env::contain::{self, Panic};
 use quorate_env::{Env, Scope};
 use quorate_reflector::client::typed;
 use tokio::sync::Notify;
 use tracing::Instrument;
 
-use crate::executor::{Executor, Failure, Unsettled};
+use crate::executor::{Executor, Failure, Report, Unsettled};
 use crate::grace::Grace;
 use crate::informer::{Cache, Change, Write};
+use crate::kind::Kind;
 use crate::metrics::Metrics;
+use crate::panics::PanicEvents;
 use crate::plan::Plan;
 use crate::queue::Queue;
 use crate::settings::Settings;
@@ -41,6 +47,8 @@ const REST_FACTOR: u32 = 4;
 const REST_MAX: Duration = Duration::from_secs(1);
 /// How often the queue is looked at when nothing happens.
 const IDLE: Duration = Duration::from_secs(60);
+/// Plans derive their delays from users' numbers, which may exceed what an `Instant` holds. An early pass is harmless.
+const LOOK_AGAIN_MAX: Duration = Duration::from_hours(24);
 
 /// What went wrong with the pods in the last pass: the status says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +104,8 @@ pub(crate) trait Controller: Send + Sync {
     fn take_due(&self) -> Vec<ObjectKey> {
         Vec::new()
     }
+    /// The object that a key stands for, if there is one.
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference>;
     /// The keys that a change concerns.
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey>;
     /// Decide what to do about one key.
@@ -106,6 +116,8 @@ pub(crate) trait Controller: Send + Sync {
 #[derive(Debug)]
 pub(crate) struct Pure {
     pub(crate) name: &'static str,
+    /// What its keys name.
+    pub(crate) kind: Kind,
     pub(crate) account: &'static str,
     pub(crate) component: &'static str,
     pub(crate) wakes: fn(&Cache, &Change) -> Vec<ObjectKey>,
@@ -125,6 +137,10 @@ impl Controller for Pure {
         self.component
     }
 
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(self.kind, key)
+    }
+
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         (self.wakes)(cache, change)
     }
@@ -138,6 +154,7 @@ impl Controller for Pure {
 pub(crate) struct ControllerLoop {
     controller: Box<dyn Controller>,
     executor: Executor,
+    panics: PanicEvents,
     queue: Mutex<Queue>,
     added: Notify,
     memory: Mutex<BTreeMap<ObjectKey, Memory>>,
@@ -173,6 +190,7 @@ enum Ended {
     Badly(String),
     /// The API was overloaded or failed.
     Busy(String),
+    Panicked,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -185,6 +203,7 @@ impl ControllerLoop {
         let client = (settings.client_for)(controller.account());
         let executor = Executor::start(client, settings.client.clone(), controller.component(), env, scope);
         Self {
+            panics: PanicEvents::new(settings, controller.component(), env, scope),
             controller,
             executor,
             queue: Mutex::default(),
@@ -197,7 +216,17 @@ impl ControllerLoop {
 
     /// Wakes the keys that a change concerns.
     pub(crate) fn notify(&self, cache: &Cache, change: &Change) {
-        self.add(self.controller.wakes(cache, change));
+        match contain::contain(self.controller.name(), &"wakes", || self.controller.wakes(cache, change)) {
+            Ok(keys) => self.add(keys),
+            Err(Panic) => {
+                let Some((key, changed)) = change.subject() else { return };
+                // Of the keys that the change concerns, only the object's own is known.
+                if self.controller.subject(cache, key).as_ref() == Some(&changed) {
+                    self.add(vec![key.clone()]);
+                }
+                self.panics.record(changed);
+            }
+        }
     }
 
     pub(crate) fn add(&self, keys: Vec<ObjectKey>) {
@@ -255,12 +284,37 @@ impl ControllerLoop {
     }
 
     async fn pass(&self, key: ObjectKey, cache: &Arc<Cache>, grace: &Grace) -> (ObjectKey, Ended) {
-        let executor = self.executor.for_pass();
         let mut memory = lock(&self.memory).remove(&key).unwrap_or_default();
-        if let Err(why) = self.catch_up(&executor, &key, cache, &mut memory).await {
-            self.remember(&key, memory);
-            self.hold(&key, *executor.retry_after());
-            return (key, Ended::Badly(why));
+        let mut report = Report::default();
+
+        let pass = Box::pin(self.plan_and_execute(&key, cache, grace, &mut memory, &mut report));
+        let ended = contain::contain_async(self.controller.name(), &key, pass).await.unwrap_or_else(|Panic| {
+            if let Some(subject) = self.controller.subject(cache, &key) {
+                self.panics.record(subject);
+            }
+            Ended::Panicked
+        });
+
+        memory.pending.extend(report.pending);
+        memory.unsettled.extend(report.unsettled);
+        if !memory.is_empty() {
+            lock(&self.memory).insert(key.clone(), memory);
+        }
+        (key, ended)
+    }
+
+    async fn plan_and_execute(
+        &self,
+        key: &ObjectKey,
+        cache: &Arc<Cache>,
+        grace: &Grace,
+        memory: &mut Memory,
+        report: &mut Report,
+    ) -> Ended {
+        let executor = self.executor.for_pass();
+        if let Err(why) = self.catch_up(&executor, key, cache, memory).await {
+            self.hold(key, *executor.retry_after());
+            return Ended::Badly(why);
         }
         let (started, now) = (self.env.clock.now(), self.env.clock.wall());
         let pass = Pass { cache: Arc::clone(cache), now, last_failure: memory.failure.clone(), grace: grace.clone() };
@@ -276,16 +330,15 @@ impl ControllerLoop {
         };
         self.add(self.controller.take_due());
         let ended = match planned {
-            Ok(plan) => self.execute(&executor, &key, plan).await,
+            Ok(plan) => self.execute(&executor, key, plan, memory, report).await,
             Err(error) => {
-                self.remember(&key, memory);
-                self.hold(&key, error.retry_after);
+                self.hold(key, error.retry_after);
                 Ended::Badly(error.message)
             }
         };
         let took = (self.env.clock.now() - started).as_secs_f64();
         self.metrics.work_duration.with_label_values(&[self.controller.name()]).observe(took);
-        (key, ended)
+        ended
     }
 
     /// After a failed pass: neither a change nor a deadline starts the next one before the server's Retry-After.
@@ -337,16 +390,17 @@ impl ControllerLoop {
         Err(format!("the watch does not show {} writes yet", memory.pending.len()))
     }
 
-    fn remember(&self, key: &ObjectKey, memory: Memory) {
-        if !memory.is_empty() {
-            lock(&self.memory).insert(key.clone(), memory);
-        }
-    }
-
-    async fn execute(&self, executor: &Executor, key: &ObjectKey, plan: Plan) -> Ended {
-        let look_again = plan.look_again;
-        let report = executor.execute(plan.actions).await;
-        let (failure, ended) = match report.failure {
+    async fn execute(
+        &self,
+        executor: &Executor,
+        key: &ObjectKey,
+        plan: Plan,
+        memory: &mut Memory,
+        report: &mut Report,
+    ) -> Ended {
+        let look_again = plan.look_again.map(|delay| delay.min(LOOK_AGAIN_MAX));
+        executor.execute(plan.actions, report).await;
+        let (failure, ended) = match report.failure.take() {
             None => (None, Ended::Well { look_again }),
             Some(Failure::Moot(why)) => {
                 tracing::debug!(controller = self.controller.name(), %key, why, "moot");
@@ -367,7 +421,7 @@ impl ControllerLoop {
                 lock(&self.queue).add_at(key.clone(), self.env.clock.now() + delay);
             }
         }
-        self.remember(key, Memory { pending: report.pending, unsettled: report.unsettled, failure });
+        memory.failure = failure;
         ended
     }
 
@@ -392,6 +446,13 @@ impl ControllerLoop {
                 });
                 self.metrics.retries.with_label_values(&[self.controller.name()]).inc();
                 tracing::debug!(controller = self.controller.name(), %key, why, ?delay, "will try again");
+            }
+            Ended::Panicked => {
+                // Not even a change starts the next pass earlier: a busy object would fill the log.
+                let delay = contain::retry_delay(queue.failures(key));
+                queue.hold(key.clone(), now + delay);
+                queue.retry(key, now, |_| delay);
+                self.metrics.retries.with_label_values(&[self.controller.name()]).inc();
             }
         }
         self.measure(&queue);

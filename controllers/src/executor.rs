@@ -141,8 +141,8 @@ impl Executor {
         self.retry_after.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) async fn execute(&self, actions: Vec<Action>) -> Report {
-        let mut report = Report::default();
+    /// The caller owns the report, so that it knows of the writes so far even after a panic.
+    pub(crate) async fn execute(&self, actions: Vec<Action>, report: &mut Report) {
         let mut actions = actions.into_iter().peekable();
         while let Some(action) = actions.next() {
             let creates_pods = matches!(action, Action::CreatePods { .. });
@@ -151,7 +151,7 @@ impl Executor {
                 Action::Patch(first) if Kind::Pod.is(&first.target.resource) => {
                     self.patch_all(pod_patches(first, &mut actions), &mut report.pending).await
                 }
-                action => self.perform(action, &mut report).await,
+                action => self.perform(action, report).await,
             };
             match result {
                 Ok(()) => {}
@@ -164,7 +164,6 @@ impl Executor {
                 }
             }
         }
-        report
     }
 
     /// Records the warning of [`Action::WarnOnRefusal`] if the failure is a refusal.

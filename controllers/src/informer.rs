@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::Api;
 use quorate_api::name::ObjectKey;
 use quorate_env::{Env, Scope};
@@ -18,7 +19,7 @@ use crate::objects::persistent::{
 use crate::objects::{
     ClusterRole, ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, IpAddress, Lease,
     Namespace, Node, Pod, PodDisruptionBudget, Projected, ReplicaSet, ReplicationController, ResourceQuota, Secret,
-    Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret,
+    Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret, reference,
 };
 
 mod store;
@@ -119,9 +120,17 @@ macro_rules! cached {
 
         /// Everything that may wake a controller.
         #[derive(Debug)]
-        #[expect(dead_code, reason = "every kind has a variant, whether or not a controller reads its delta")]
         pub(crate) enum Change {
             $($kind(Delta<$kind>),)+
+        }
+
+        impl Change {
+            /// The object that has changed, with its key.
+            pub(crate) fn subject(&self) -> Option<(&ObjectKey, ObjectReference)> {
+                match self {
+                    $(Self::$kind(delta) => Some((&delta.key, reference(Kind::$kind, &**delta.latest()?))),)+
+                }
+            }
         }
 
         $(
@@ -154,6 +163,12 @@ macro_rules! cached {
             /// Resolves once every kind has been listed.
             pub(crate) async fn listed(&self) {
                 $(self.$field.listed().await;)+
+            }
+
+            pub(crate) fn reference(&self, kind: Kind, key: &ObjectKey) -> Option<ObjectReference> {
+                match kind {
+                    $(Kind::$kind => Some(reference(kind, &*self.$field.get(key)?)),)+
+                }
             }
 
             pub(crate) fn shows(&self, write: &Write) -> bool {

@@ -11,6 +11,7 @@
 //! Invariants:
 //! - a pass never acts on a picture older than the last pass's writes (`tests::scenes::a_lagging_watch_never_creates_twice`);
 //! - a creation without an answer is settled before another is decided on (`tests::scenes::an_answer_lost_creates_nothing_twice`);
+//! - a panic holds back only its key (`tests::panics`);
 //! - one key has one pass at a time (`queue::tests`);
 //! - a zone loses its pods no faster than its state allows (`builtin::nodelifecycle::zones::tests`);
 //! - a stall, a lagging cache or a step of the wall clock ends no grace period (`tests::stalls`);
@@ -27,7 +28,7 @@
 //! 2. `discovery`, `objects`, `plan`
 //! 3. `census`, `failures`, `informer`
 //! 4. `executor`, `settings`
-//! 5. `grace`
+//! 5. `grace`, `panics`
 //! 6. `control_loop`
 //! 7. `builtin`
 
@@ -42,6 +43,7 @@ mod informer;
 mod kind;
 mod metrics;
 mod objects;
+mod panics;
 mod plan;
 mod queue;
 mod selection;

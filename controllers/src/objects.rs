@@ -5,11 +5,14 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use quorate_api::condition::transition_time;
 use quorate_api::name::ObjectKey;
 use serde::Deserialize;
 use serde_json::Value;
+
+use crate::kind::Kind;
 
 mod access;
 pub(crate) mod autoscaling;
@@ -90,6 +93,20 @@ impl Condition {
 
 fn seconds(time: &Time) -> quorate_api::time::Time {
     quorate_api::time::Time::from_timestamp(time.0)
+}
+
+/// What an event is about.
+pub(crate) fn reference(kind: Kind, object: &impl Projected) -> ObjectReference {
+    let resource = kind.resource();
+    ObjectReference {
+        api_version: Some(resource.api_version()),
+        kind: Some(resource.kind.into_owned()),
+        name: Some(object.name().to_owned()),
+        namespace: object.metadata().namespace.clone(),
+        uid: object.metadata().uid.clone(),
+        resource_version: object.metadata().resource_version.clone(),
+        ..ObjectReference::default()
+    }
 }
 
 /// What every projection has.

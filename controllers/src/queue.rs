@@ -122,6 +122,11 @@ impl Queue {
         delay
     }
 
+    /// How many passes of the key have failed since the last good one.
+    pub(crate) fn failures(&self, key: &ObjectKey) -> u32 {
+        self.failures.get(key).copied().unwrap_or(0)
+    }
+
     fn leave(&mut self, key: &ObjectKey, now: Instant) {
         self.running.remove(key);
         if self.again.remove(key) {

@@ -15,6 +15,7 @@ mod garbage;
 mod jobs;
 mod leader;
 mod namespaces;
+mod panics;
 mod scenes;
 mod selection;
 mod stalls;

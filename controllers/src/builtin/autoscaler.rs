@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Env;
@@ -20,6 +21,7 @@ use self::proposal::{Proposal, Workload};
 use self::source::{Scale, Source};
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
+use crate::kind::Kind;
 use crate::objects::autoscaling::HorizontalPodAutoscaler;
 use crate::objects::{Pod, Projected};
 use crate::plan::Plan;
@@ -63,6 +65,10 @@ impl Controller for Autoscaler {
 
     fn account(&self) -> &'static str {
         ACCOUNT
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::HorizontalPodAutoscaler, key)
     }
 
     fn wakes(&self, _cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -34,7 +34,14 @@ const SKEW_MAX: SignedDuration = SignedDuration::from_mins(10);
 const SKEW_WINDOW: Duration = Duration::from_mins(1);
 
 pub(crate) fn controller() -> Pure {
-    Pure { name: "cronjob", account: "cronjob-controller", component: "cronjob-controller", wakes, plan }
+    Pure {
+        name: "cronjob",
+        kind: Kind::CronJob,
+        account: "cronjob-controller",
+        component: "cronjob-controller",
+        wakes,
+        plan,
+    }
 }
 
 fn wakes(_cache: &Cache, change: &Change) -> Vec<ObjectKey> {

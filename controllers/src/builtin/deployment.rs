@@ -53,6 +53,7 @@ struct Rollout<'a> {
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "deployment",
+        kind: Kind::Deployment,
         account: "deployment-controller",
         component: "deployment-controller",
         wakes,

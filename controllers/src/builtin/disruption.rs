@@ -36,6 +36,7 @@ struct Observed {
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "disruption",
+        kind: Kind::PodDisruptionBudget,
         account: "disruption-controller",
         component: "controllermanager",
         wakes,

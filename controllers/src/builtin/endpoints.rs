@@ -35,6 +35,7 @@ struct Observed {
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "endpoint",
+        kind: Kind::Service,
         account: "endpoint-controller",
         component: "endpoint-controller",
         wakes,

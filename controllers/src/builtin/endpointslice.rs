@@ -33,6 +33,7 @@ struct Observed {
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "endpoint_slice",
+        kind: Kind::Service,
         account: "endpointslice-controller",
         component: "endpoint-slice-controller",
         wakes,

@@ -117,6 +117,10 @@ impl Controller for GarbageCollector {
         ACCOUNT
     }
 
+    fn subject(&self, _cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        self.shared.graph().get(&key.name).map(Item::reference)
+    }
+
     fn wakes(&self, _cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         self.cached.absorb(&self.shared, change).into_iter().map(ObjectKey::cluster).collect()
     }
@@ -187,14 +191,7 @@ impl GarbageCollector {
         let OwnerReference { api_version, kind, name, uid, .. } = owner;
         let shown = format!("[{api_version}/{kind}, namespace: {namespace}, name: {name}, uid: {uid}]");
         Some(Event {
-            about: ObjectReference {
-                api_version: Some(item.resource.api_version()),
-                kind: Some(item.resource.kind.to_string()),
-                namespace: item.key.namespace.clone(),
-                name: Some(item.key.name.clone()),
-                uid: Some(item.uid.clone()),
-                ..ObjectReference::default()
-            },
+            about: item.reference(),
             warning: true,
             reason: "OwnerRefInvalidNamespace",
             action: "OwnerRefInvalidNamespace",

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use quorate_env::Env;
@@ -58,6 +59,10 @@ impl Controller for JobController {
 
     fn account(&self) -> &'static str {
         ACCOUNT
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Job, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

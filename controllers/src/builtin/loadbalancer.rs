@@ -37,6 +37,7 @@ const NODE_PORTS: std::ops::RangeInclusive<i32> = 30_000..=32_767;
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "load_balancer",
+        kind: Kind::Service,
         account: "service-controller",
         component: "service-controller",
         wakes,

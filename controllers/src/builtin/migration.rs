@@ -11,14 +11,16 @@ use http::Method;
 use jiff::Timestamp;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, PartialObjectMeta};
 use quorate_api::condition;
+use quorate_env::contain::{Panic, Quarantine};
 use quorate_env::{Backoff, Env, Scope};
-use quorate_reflector::{Event, Watch};
+use quorate_reflector::{Event, Watch, events};
 use serde_json::{Value, json};
 
 use super::seconds;
 use crate::discovery::discover;
 use crate::executor::object_path;
 use crate::kind::ResourceType;
+use crate::panics::PanicEvents;
 use crate::plan::Target;
 use crate::settings::Settings;
 
@@ -49,11 +51,19 @@ impl From<kube::Error> for Stop {
 
 struct Migrator {
     client: kube::Client,
+    /// By UID.
+    quarantine: Quarantine<String>,
+    panics: PanicEvents,
     env: Env,
 }
 
 pub(crate) fn start(settings: &Settings, env: &Env, scope: &Scope) {
-    let migrator = Migrator { client: (settings.client_for)(ACCOUNT), env: env.clone() };
+    let migrator = Migrator {
+        client: (settings.client_for)(ACCOUNT),
+        quarantine: Quarantine::new(ACCOUNT, &env.clock),
+        panics: PanicEvents::new(settings, ACCOUNT, env, scope),
+        env: env.clone(),
+    };
     let kind =
         ApiResource::from_gvk(&GroupVersionKind::gvk("storagemigration.k8s.io", "v1", "StorageVersionMigration"));
     let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(settings.client.clone(), &kind);
@@ -82,8 +92,12 @@ impl Migrator {
         open.retain(|migration| !items(&migration["status"]["conditions"]).iter().any(ends));
         open.sort_by_cached_key(|migration| migration["metadata"]["creationTimestamp"].to_string());
         let mut outcome = Ok(());
+        self.quarantine.release_due();
         for migration in open {
-            outcome = outcome.and(self.run(migration, &list["metadata"]["resourceVersion"]).await);
+            let (subject, uid) = (events::reference(&migration), text(&migration["metadata"]["uid"]).to_owned());
+            let run = Box::pin(self.run(migration, &list["metadata"]["resourceVersion"]));
+            let ran = self.quarantine.run_async(&uid, run).await.inspect_err(|_| self.panics.record(subject));
+            outcome = outcome.and(ran.ok().flatten().unwrap_or_else(|| Err(Stop::ForNow(Panic.to_string()))));
         }
         outcome
     }

@@ -34,6 +34,7 @@ struct Observed {
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "endpoint_slice_mirroring",
+        kind: Kind::Endpoints,
         account: "endpointslicemirroring-controller",
         component: "endpoint-slice-mirroring-controller",
         wakes,

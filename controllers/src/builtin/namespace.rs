@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::ListParams;
 use kube::core::Request;
 use quorate_api::name::ObjectKey;
@@ -116,6 +117,10 @@ impl Controller for NamespaceController {
 
     fn account(&self) -> &'static str {
         ACCOUNT
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Namespace, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_env::Env;
 use quorate_env::clock::Instant;
@@ -97,6 +98,10 @@ impl Controller for NodeLifecycle {
 
     fn take_due(&self) -> Vec<ObjectKey> {
         std::mem::take(&mut lock(&self.overdue))
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Node, key)
     }
 
     fn wakes(&self, _: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use serde_json::{Value, json};
 
@@ -47,6 +48,10 @@ impl Controller for PodCollector {
 
     fn account(&self) -> &'static str {
         "pod-garbage-collector"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Pod, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -8,6 +8,7 @@ use serde_json::json;
 pub(crate) use self::confirmed::ConfirmedClaims;
 use crate::control_loop::Pure;
 use crate::informer::{Cache, Cached, Change};
+use crate::kind::Kind;
 use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim, VolumeAttributesClass};
 use crate::objects::{Pod, Projected};
 use crate::plan::{Action, Plan, Target};
@@ -15,6 +16,7 @@ use crate::plan::{Action, Plan, Target};
 fn claims() -> Pure {
     Pure {
         name: "pvc_protection",
+        kind: Kind::PersistentVolumeClaim,
         account: "pvc-protection-controller",
         component: "pvc-protection-controller",
         wakes: |_, change| match change {
@@ -29,6 +31,7 @@ fn claims() -> Pure {
 pub(crate) fn volumes() -> Pure {
     Pure {
         name: "pv_protection",
+        kind: Kind::PersistentVolume,
         account: "pv-protection-controller",
         component: "pv-protection-controller",
         wakes: |_, change| match change {
@@ -46,6 +49,7 @@ pub(crate) fn volumes() -> Pure {
 pub(crate) fn attributes_classes() -> Pure {
     Pure {
         name: "vac_protection",
+        kind: Kind::VolumeAttributesClass,
         account: "volumeattributesclass-protection-controller",
         component: "volumeattributesclass-protection-controller",
         wakes: |_, change| {

@@ -56,6 +56,7 @@ impl Projected for Replicated {
 pub(crate) fn replica_set_controller() -> Pure {
     Pure {
         name: "replicaset",
+        kind: Kind::ReplicaSet,
         account: "replicaset-controller",
         component: "replicaset-controller",
         wakes: |cache, change| match change {
@@ -76,6 +77,7 @@ pub(crate) fn replica_set_controller() -> Pure {
 pub(crate) fn replication_controller() -> Pure {
     Pure {
         name: "replicationmanager",
+        kind: Kind::ReplicationController,
         account: "replication-controller",
         component: "replication-controller",
         wakes: |cache, change| match change {

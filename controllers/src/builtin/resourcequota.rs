@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, Env, Scope};
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::control_loop::{Controller, ControllerLoop, Pass, PassError};
 use crate::informer::{Cache, Change, Delta};
+use crate::kind::Kind;
 use crate::objects::{Pod, Projected};
 use crate::plan::Plan;
 use crate::settings::Settings;
@@ -70,6 +72,10 @@ impl Controller for Quotas {
 
     fn account(&self) -> &'static str {
         ACCOUNT
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Namespace, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

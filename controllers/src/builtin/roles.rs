@@ -17,6 +17,7 @@ const ACCOUNT: &str = "clusterrole-aggregation-controller";
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "ClusterRoleAggregator",
+        kind: Kind::ClusterRole,
         account: ACCOUNT,
         component: ACCOUNT,
         wakes,

@@ -1,6 +1,7 @@
 //! Every namespace has a ConfigMap with the certificate authority that its pods are to trust.
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
 
@@ -70,6 +71,10 @@ impl Controller for RootCa {
 
     fn account(&self) -> &'static str {
         "root-ca-cert-publisher"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Namespace, key)
     }
 
     fn wakes(&self, _cache: &Cache, change: &Change) -> Vec<ObjectKey> {

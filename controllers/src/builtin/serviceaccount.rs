@@ -15,6 +15,7 @@ const DEFAULT: &str = "default";
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "serviceaccount",
+        kind: Kind::Namespace,
         account: "service-account-controller",
         component: "service-account-controller",
         wakes,

@@ -26,6 +26,7 @@ const GRACE: Duration = Duration::from_secs(10);
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "service_cidr",
+        kind: Kind::ServiceCidr,
         account: "service-cidrs-controller",
         component: "service-cidr-controller",
         wakes,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Env;
@@ -73,6 +74,10 @@ impl Controller for StatefulSets {
 
     fn account(&self) -> &'static str {
         "statefulset-controller"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::StatefulSet, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
@@ -110,6 +111,10 @@ impl Controller for TaintEviction {
 
     fn component(&self) -> &'static str {
         "taint-eviction-controller"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Pod, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

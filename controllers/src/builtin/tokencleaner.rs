@@ -14,6 +14,7 @@ use crate::plan::{Action, Delete, Plan, Target};
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "token_cleaner",
+        kind: Kind::Secret,
         account: "token-cleaner",
         component: "token-cleaner",
         wakes,

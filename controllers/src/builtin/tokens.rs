@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
 
@@ -82,6 +83,10 @@ impl Controller for Tokens {
 
     fn account(&self) -> &'static str {
         "token-controller"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::TokenSecret, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use quorate_api::placement;
@@ -44,6 +45,10 @@ impl Controller for DeviceTaintEviction {
 
     fn account(&self) -> &'static str {
         "device-taint-eviction-controller"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::ResourceClaim, key).or_else(|| cache.reference(Kind::DeviceTaintRule, key))
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

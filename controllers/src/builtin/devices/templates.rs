@@ -21,7 +21,7 @@ const MAX_CONSUMERS: usize = 256;
 const MAX_PREFIX: usize = 57;
 
 pub(crate) fn controller() -> Pure {
-    Pure { name: "resource_claim", account: ACCOUNT, component: "resource_claim", wakes, plan }
+    Pure { name: "resource_claim", kind: Kind::Pod, account: ACCOUNT, component: "resource_claim", wakes, plan }
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use quorate_api::name::ObjectKey;
 
@@ -41,6 +42,17 @@ pub(crate) struct Graph {
 // === impl Item ===
 
 impl Item {
+    pub(crate) fn reference(&self) -> ObjectReference {
+        ObjectReference {
+            api_version: Some(self.resource.api_version()),
+            kind: Some(self.resource.kind.to_string()),
+            namespace: self.key.namespace.clone(),
+            name: Some(self.key.name.clone()),
+            uid: Some(self.uid.clone()),
+            ..ObjectReference::default()
+        }
+    }
+
     pub(crate) fn of(resource: &Arc<ResourceType>, metadata: ObjectMeta) -> Option<Self> {
         let mut owners = metadata.owner_references.unwrap_or_default();
         owners.shrink_to_fit();

@@ -17,7 +17,7 @@ const RECHECK: Duration = Duration::from_secs(5);
 
 /// Keys are pods.
 pub(crate) fn controller() -> Pure {
-    Pure { name: "job_orphan_pod", account: ACCOUNT, component: ACCOUNT, wakes, plan }
+    Pure { name: "job_orphan_pod", kind: Kind::Pod, account: ACCOUNT, component: ACCOUNT, wakes, plan }
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -13,6 +13,7 @@ use crate::plan::{Action, Delete, Plan, Propagation};
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "ttl_jobs_to_delete",
+        kind: Kind::Job,
         account: "ttl-after-finished-controller",
         component: "ttl-after-finished-controller",
         wakes: |_cache, change| match change {

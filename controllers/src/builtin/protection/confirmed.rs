@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_env::Env;
 use quorate_reflector::client::{Client, Resource};
@@ -12,6 +13,7 @@ use tokio::sync::Mutex;
 
 use crate::control_loop::{Controller, Pass, PassError, Pure};
 use crate::informer::{Cache, Change};
+use crate::kind::Kind;
 use crate::objects::{Pod, Projected};
 use crate::plan::Plan;
 use crate::settings::Settings;
@@ -63,6 +65,10 @@ impl Controller for ConfirmedClaims {
 
     fn account(&self) -> &'static str {
         self.cached.account
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::PersistentVolumeClaim, key)
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

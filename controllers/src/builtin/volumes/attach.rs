@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -208,6 +209,11 @@ impl Controller for AttachDetach {
         ACCOUNT
     }
 
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        let volume = cache.volumes.all().into_iter().find(|volume| key_of(volume).as_ref() == Some(key))?;
+        cache.reference(Kind::PersistentVolume, &volume.key())
+    }
+
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         let csi_volumes = || cache.volumes.all().iter().filter_map(|own| key_of(own)).collect();
         let named = |name: &str| cache.volumes.get(&ObjectKey::cluster(name)).and_then(|own| key_of(&own));
@@ -249,6 +255,7 @@ impl Controller for AttachDetach {
 pub(crate) fn node_status_controller() -> Pure {
     Pure {
         name: "attach_detach_node_status",
+        kind: Kind::Node,
         account: ACCOUNT,
         component: ACCOUNT,
         wakes: |_, change| match change {

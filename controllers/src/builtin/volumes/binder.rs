@@ -28,6 +28,7 @@ const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacit
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "persistentvolume_claims",
+        kind: Kind::PersistentVolumeClaim,
         account: "persistent-volume-binder",
         component: "persistentvolume-controller",
         wakes,

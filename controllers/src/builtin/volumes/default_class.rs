@@ -1,6 +1,7 @@
 //! The built-in storage class. It is the default only while the user has no default class of their own.
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
 
@@ -70,6 +71,10 @@ impl Controller for DefaultClass {
 
     fn initial_keys(&self) -> Vec<ObjectKey> {
         vec![ObjectKey::cluster(NAME)]
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::StorageClass, key)
     }
 
     fn wakes(&self, _cache: &Cache, change: &Change) -> Vec<ObjectKey> {

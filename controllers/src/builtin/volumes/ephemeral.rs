@@ -14,6 +14,7 @@ use crate::plan::{Create, Plan};
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "ephemeral_volume",
+        kind: Kind::Pod,
         account: "ephemeral-volume-controller",
         component: "ephemeral_volume",
         wakes,

@@ -17,6 +17,7 @@ use crate::plan::{Action, Plan, Target};
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "persistentvolume_volumes",
+        kind: Kind::PersistentVolume,
         account: "persistent-volume-binder",
         component: "persistentvolume-controller",
         wakes,

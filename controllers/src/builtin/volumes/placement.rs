@@ -17,13 +17,21 @@ use super::reclaim::{annotate, is_to_be_deleted};
 use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, normal, target, warning};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
+use crate::kind::Kind;
 use crate::objects::persistent::PersistentVolume;
 use crate::objects::{Node, Projected};
 use crate::plan::{Action, Delete, Plan};
 
 /// Keys are volumes.
 pub(crate) fn controller() -> Pure {
-    Pure { name: "local_placement", account: LOCAL_ACCOUNT, component: LOCAL_ACCOUNT, wakes, plan }
+    Pure {
+        name: "local_placement",
+        kind: Kind::PersistentVolume,
+        account: LOCAL_ACCOUNT,
+        component: LOCAL_ACCOUNT,
+        wakes,
+        plan,
+    }
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {

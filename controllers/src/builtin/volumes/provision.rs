@@ -30,7 +30,14 @@ const NO_ATTRIBUTES: &str = "volumeAttributesClassName is not supported; remove 
 
 /// Keys are claims, and classes.
 pub(crate) fn controller() -> Pure {
-    Pure { name: "local_provisioner", account: LOCAL_ACCOUNT, component: LOCAL_ACCOUNT, wakes, plan }
+    Pure {
+        name: "local_provisioner",
+        kind: Kind::PersistentVolumeClaim,
+        account: LOCAL_ACCOUNT,
+        component: LOCAL_ACCOUNT,
+        wakes,
+        plan,
+    }
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {

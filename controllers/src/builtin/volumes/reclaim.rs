@@ -15,6 +15,7 @@ use serde_json::json;
 use super::{LOCAL_ACCOUNT, LOCAL_FINALIZER, at_version, claim_name, target, warning};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
+use crate::kind::Kind;
 use crate::objects::persistent::{PersistentVolume, StorageClass};
 use crate::objects::{Node, Projected};
 use crate::plan::{Action, Delete, Plan};
@@ -26,7 +27,14 @@ const CLONE_POLL: Duration = Duration::from_secs(5);
 
 /// Keys are volumes.
 pub(crate) fn controller() -> Pure {
-    Pure { name: "local_reclaim", account: LOCAL_ACCOUNT, component: LOCAL_ACCOUNT, wakes, plan }
+    Pure {
+        name: "local_reclaim",
+        kind: Kind::PersistentVolume,
+        account: LOCAL_ACCOUNT,
+        component: LOCAL_ACCOUNT,
+        wakes,
+        plan,
+    }
 }
 
 fn node_of(volume: &PersistentVolume) -> Option<&String> {

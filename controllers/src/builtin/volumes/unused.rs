@@ -6,12 +6,14 @@ use serde_json::json;
 use super::{at_uid, target};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
+use crate::kind::Kind;
 use crate::objects::{Condition, Projected, condition};
 use crate::plan::{Action, Patch, PatchKind, Plan};
 
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "pvc_unused",
+        kind: Kind::PersistentVolumeClaim,
         account: "pvc-protection-controller",
         component: "pvc-protection-controller",
         wakes,
