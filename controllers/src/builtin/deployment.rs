@@ -221,7 +221,12 @@ impl<'a> Rollout<'a> {
     }
 
     /// Pods asked for over all sets.
-    fn asked(&self) -> i32 {
-        self.all().map(|set| set.replicas()).sum()
+    fn asked(&self) -> i64 {
+        self.all().map(|set| i64::from(set.replicas())).sum()
+    }
+
+    /// How many more pods the surge allows.
+    fn headroom(&self) -> i32 {
+        bounds::size(i64::from(bounds::most(self.deployment)) - self.asked())
     }
 }

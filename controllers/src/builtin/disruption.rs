@@ -86,7 +86,7 @@ fn expected(cache: &Cache, pods: &[Arc<Pod>]) -> Result<i32, String> {
             .ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))?;
         sizes.insert(uid, size);
     }
-    Ok(sizes.values().sum())
+    Ok(sizes.into_values().fold(0, i32::saturating_add))
 }
 
 fn scale(cache: &Cache, namespace: &str, owner: &OwnerReference) -> Option<(String, i32)> {

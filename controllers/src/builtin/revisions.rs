@@ -117,14 +117,14 @@ fn keep<O: Projected>(
         hash_of(current).clone_into(&mut history.hash);
         current.name().clone_into(&mut history.name);
         if current.revision < newest {
-            history.actions.push(Action::merge(target(current), json!({"revision": newest + 1})));
+            history.actions.push(Action::merge(target(current), json!({"revision": newest.saturating_add(1)})));
         }
     } else {
         history.hash = super::templates::hash(owner.template, owner.collisions);
         history.name = format!("{}-{}", owner.object.name(), history.hash);
         history.collides = all.iter().any(|revision| revision.name() == history.name);
         if !history.collides {
-            history.actions.push(create(owner, &history, data, newest + 1));
+            history.actions.push(create(owner, &history, data, newest.saturating_add(1)));
         }
     }
     let idle: Vec<_> = own.iter().filter(|own| own.name() != history.name && !in_use(own)).collect();

@@ -24,3 +24,13 @@ pub(super) fn of(deployment: &Deployment) -> Bounds {
     let unavailable = if surge == 0 && unavailable == 0 { 1 } else { unavailable };
     Bounds { surge, unavailable: unavailable.min(replicas) }
 }
+
+/// The most pods that all sets together may ask for.
+pub(super) fn most(deployment: &Deployment) -> i32 {
+    deployment.replicas().saturating_add(of(deployment).surge)
+}
+
+/// Each size is within `i32`, but sums over sets are not, so they are computed in `i64`. This is the way back.
+pub(super) fn size(pods: i64) -> i32 {
+    i32::try_from(pods.max(0)).unwrap_or(i32::MAX)
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{Rollout, target};
+use super::{Rollout, bounds, target};
 use crate::kind::Kind;
 use crate::objects::{Deployment, Projected, ReplicaSet};
 use crate::plan::{Action, Target};
@@ -31,7 +31,7 @@ pub(super) fn of_set(set: &ReplicaSet) -> i64 {
 
 /// One more than any old set has.
 pub(super) fn next(rollout: &Rollout<'_>) -> i64 {
-    rollout.old.iter().map(|set| of_set(set)).max().unwrap_or(0) + 1
+    rollout.old.iter().map(|set| of_set(set)).max().unwrap_or(0).saturating_add(1)
 }
 
 pub(super) fn copied(deployment: &Deployment) -> BTreeMap<String, String> {
@@ -40,9 +40,8 @@ pub(super) fn copied(deployment: &Deployment) -> BTreeMap<String, String> {
 }
 
 /// What the set was sized for: by it a later pass sees that the deployment was scaled meanwhile.
-pub(super) fn sizes(deployment: &Deployment, surge: i32) -> [(String, String); 2] {
-    let desired = deployment.replicas();
-    [(DESIRED.to_owned(), desired.to_string()), (MAX.to_owned(), (desired + surge).to_string())]
+pub(super) fn sizes(deployment: &Deployment) -> [(String, String); 2] {
+    [(DESIRED.to_owned(), deployment.replicas().to_string()), (MAX.to_owned(), bounds::most(deployment).to_string())]
 }
 
 /// Brings the annotations of the new set and of the deployment up to date.
@@ -82,10 +81,14 @@ fn history(set: &ReplicaSet, left: i64) -> String {
     let mut numbers: Vec<String> =
         set.annotations().get(REVISION_HISTORY).into_iter().flat_map(|all| all.split(',')).map(str::to_owned).collect();
     numbers.push(left.to_string());
-    while numbers.iter().map(|number| number.len() + 1).sum::<usize>() > HISTORY_MAX_BYTES {
-        numbers.remove(0);
-    }
-    numbers.join(",")
+
+    let mut bytes = 0;
+    let fits = |number: &&String| {
+        bytes += number.len() + 1;
+        bytes <= HISTORY_MAX_BYTES
+    };
+    let kept = numbers.iter().rev().take_while(fits).count();
+    numbers[numbers.len() - kept..].join(",")
 }
 
 /// Written through the status: to the deployment itself it would be a change, which its generation counts.

@@ -12,7 +12,7 @@ pub(super) fn steps(rollout: &Rollout<'_>, new: &ReplicaSet) -> Vec<Action> {
         return scale::resize(rollout.deployment, new, size);
     }
     let mut sizes: Vec<i32> = rollout.old.iter().map(|set| set.replicas()).collect();
-    if sizes.iter().sum::<i32>() == 0 {
+    if sizes.iter().all(|size| *size == 0) {
         return Vec::new();
     }
     let least = wanted - bounds::of(rollout.deployment).unavailable;
@@ -26,28 +26,27 @@ fn new_size(rollout: &Rollout<'_>, new: &ReplicaSet) -> i32 {
     if new.replicas() >= wanted {
         return wanted;
     }
-    let room = wanted + bounds::of(rollout.deployment).surge - rollout.asked();
-    new.replicas() + room.clamp(0, wanted - new.replicas())
+    new.replicas() + rollout.headroom().min(wanted - new.replicas())
 }
 
 /// Takes pods from the old sets, first those that serve nobody, then as many as are available beyond `least`.
 fn shrink(rollout: &Rollout<'_>, new: &ReplicaSet, least: i32, sizes: &mut [i32]) {
     let not_yet = new.replicas() - available(new);
-    let mut removable = rollout.asked() - least - not_yet;
+    let mut removable = rollout.asked() - i64::from(least) - i64::from(not_yet);
     if removable <= 0 {
         return;
     }
     for (set, size) in rollout.old.iter().zip(sizes.iter_mut()) {
-        let unhealthy = idle(set).clamp(0, removable);
+        let unhealthy = idle(set).clamp(0, bounds::size(removable));
         *size -= unhealthy;
-        removable -= unhealthy;
+        removable -= i64::from(unhealthy);
     }
-    let serving: i32 = rollout.old.iter().map(|set| available(set)).sum::<i32>() + available(new);
-    let mut surplus = serving - least;
+    let serving = rollout.old.iter().map(|set| i64::from(available(set))).sum::<i64>() + i64::from(available(new));
+    let mut surplus = serving - i64::from(least);
     for size in sizes.iter_mut() {
-        let less = (*size).min(surplus).max(0);
+        let less = (*size).min(bounds::size(surplus));
         *size -= less;
-        surplus -= less;
+        surplus -= i64::from(less);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::plan::{Action, Event, Target};
 
 /// Sets `replicas` and the sizes the set knows; tells of it if the number changes.
 pub(super) fn resize(deployment: &Deployment, set: &ReplicaSet, size: i32) -> Vec<Action> {
-    let sizes = revision::sizes(deployment, bounds::of(deployment).surge);
+    let sizes = revision::sizes(deployment);
     let known = sizes.iter().all(|(key, value)| set.annotations().get(key) == Some(value));
     if known && set.replicas() == size {
         return Vec::new();
@@ -77,9 +77,10 @@ fn is_saturated(deployment: &Deployment, set: &ReplicaSet) -> bool {
 fn in_proportion(rollout: &Rollout<'_>) -> Vec<Action> {
     let deployment = rollout.deployment;
     let mut sets: Vec<&Arc<ReplicaSet>> = rollout.all().filter(|set| set.replicas() > 0).collect();
-    let total: i32 = sets.iter().map(|set| set.replicas()).sum();
-    let wanted = deployment.replicas();
-    let allowed = if wanted > 0 { wanted + bounds::of(deployment).surge } else { 0 };
+    let total = rollout.asked();
+    // A surge beyond the wanted size means "no limit" to a roll, and must not be filled with pods here.
+    let useful = total.max(2 * i64::from(deployment.replicas()));
+    let allowed = i64::from(bounds::most(deployment)).min(useful);
     let to_add = allowed - total;
     // Of two sets of one size the newer grows first and the older shrinks first.
     if to_add > 0 {
@@ -92,15 +93,15 @@ fn in_proportion(rollout: &Rollout<'_>) -> Vec<Action> {
     for set in &sets {
         let share = share(deployment, set, to_add, added);
         added += share;
-        sizes.push(set.replicas() + share);
+        sizes.push(i64::from(set.replicas()) + share);
     }
     if let Some(first) = sizes.first_mut() {
-        *first = (*first + to_add - added).max(0);
+        *first += to_add - added;
     }
-    sets.iter().zip(sizes).flat_map(|(set, size)| resize(deployment, set, size)).collect()
+    sets.iter().zip(sizes).flat_map(|(set, size)| resize(deployment, set, bounds::size(size))).collect()
 }
 
-fn share(deployment: &Deployment, set: &ReplicaSet, to_add: i32, added: i32) -> i32 {
+fn share(deployment: &Deployment, set: &ReplicaSet, to_add: i64, added: i64) -> i64 {
     if set.replicas() == 0 || to_add == 0 || to_add == added {
         return 0;
     }
@@ -109,14 +110,14 @@ fn share(deployment: &Deployment, set: &ReplicaSet, to_add: i32, added: i32) -> 
 }
 
 /// By how much the set would change if the deployment's size before the scaling became its size now.
-fn fraction(deployment: &Deployment, set: &ReplicaSet) -> i32 {
+fn fraction(deployment: &Deployment, set: &ReplicaSet) -> i64 {
+    let before = i64::from(set.replicas());
     if deployment.replicas() == 0 {
-        return -set.replicas();
+        return -before;
     }
-    let max_now = i64::from(deployment.replicas() + bounds::of(deployment).surge);
+    let max_now = i64::from(bounds::most(deployment));
     let known = set.annotations().get(revision::MAX).and_then(|max| max.parse::<i64>().ok());
     let max_before = known.filter(|max| *max > 0).unwrap_or(i64::from(deployment.status.replicas).max(1));
     // Rounded half up, in whole numbers.
-    let size = (2 * i64::from(set.replicas()) * max_now + max_before).div_euclid(2 * max_before);
-    i32::try_from(size).unwrap_or(i32::MAX) - set.replicas()
+    i64::from(bounds::size((before * max_now + max_before / 2) / max_before)) - before
 }

@@ -58,7 +58,9 @@ fn created_name(action: &Action) -> Option<String> {
 
 fn counted(rollout: &Rollout<'_>) -> DeploymentStatus {
     let deployment = rollout.deployment;
-    let sum = |of: fn(&crate::objects::ReplicaStatus) -> i32| rollout.all().map(|set| of(&set.status)).sum::<i32>();
+    let sum = |of: fn(&crate::objects::ReplicaStatus) -> i32| {
+        rollout.all().map(|set| of(&set.status)).fold(0, i32::saturating_add)
+    };
     let available = sum(|status| status.available_replicas);
     let terminating = sum(|status| status.terminating_replicas.unwrap_or(0));
     let mut conditions = deployment.status.conditions.clone();
@@ -76,7 +78,7 @@ fn counted(rollout: &Rollout<'_>) -> DeploymentStatus {
         updated_replicas: rollout.new.as_ref().map_or(0, |new| new.status.replicas),
         ready_replicas: sum(|status| status.ready_replicas),
         available_replicas: available,
-        unavailable_replicas: (rollout.asked() - available).max(0),
+        unavailable_replicas: bounds::size(rollout.asked() - i64::from(available)),
         terminating_replicas: Some(terminating).filter(|n| *n > 0 || deployment.status.terminating_replicas.is_some()),
         collision_count: deployment.status.collision_count,
         conditions,

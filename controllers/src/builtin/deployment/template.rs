@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{Observed, Rollout, bounds, revision, target};
+use super::{Observed, Rollout, revision, target};
 use crate::builtin::templates::{self, HASH_LABEL};
 use crate::builtin::{controller_reference, reference};
 use crate::kind::Kind;
@@ -46,8 +46,7 @@ fn new_size(rollout: &Rollout<'_>) -> i32 {
     if rollout.deployment.spec.strategy.kind == "Recreate" {
         return wanted;
     }
-    let room = wanted + bounds::of(rollout.deployment).surge - rollout.asked();
-    room.clamp(0, wanted)
+    rollout.headroom().min(wanted)
 }
 
 fn body(deployment: &Deployment, name: &str, hash: &str, replicas: i32, number: i64) -> Value {
@@ -55,10 +54,9 @@ fn body(deployment: &Deployment, name: &str, hash: &str, replicas: i32, number: 
     template["metadata"]["labels"][HASH_LABEL] = json!(hash);
     let mut selector = deployment.spec.selector.clone();
     selector["matchLabels"][HASH_LABEL] = json!(hash);
-    let bounds = bounds::of(deployment);
     let mut annotations: BTreeMap<String, String> = revision::copied(deployment);
     annotations.insert(revision::REVISION.to_owned(), number.to_string());
-    annotations.extend(revision::sizes(deployment, bounds.surge));
+    annotations.extend(revision::sizes(deployment));
     let mut spec = Map::new();
     spec.insert("replicas".to_owned(), json!(replicas));
     spec.insert("selector".to_owned(), selector);

@@ -364,3 +364,64 @@ fn a_selector_of_everything_is_refused() {
     let [Action::Event(note), Action::Patch(_)] = &scene.plan().actions[..] else { panic!("not refused") };
     assert_eq!(note.reason, "SelectingAll");
 }
+
+#[test]
+fn the_largest_surge_gives_the_wanted_pods_and_no_more_than_twice_as_many() {
+    let mut scene = Scene::new(deployment(2, json!(i32::MAX), json!(0)));
+    scene.settle();
+    assert_eq!(scene.sizes(), [2]);
+
+    scene.change(&json!({"spec": {"template": template(1)}}));
+    scene.pass();
+    assert_eq!(scene.sizes(), [2, 2]);
+
+    scene.change(&json!({"spec": {"replicas": 3}}));
+    scene.pass();
+    assert_eq!(scene.sizes().iter().sum::<i32>(), 6);
+    scene.settle();
+    assert_eq!(scene.sizes(), [0, 3]);
+}
+
+fn extreme() -> impl Strategy<Value = i32> + Clone {
+    proptest::sample::select(vec![0, 1, 3, 1 << 30, i32::MAX - 1, i32::MAX])
+}
+
+fn extreme_amount() -> impl Strategy<Value = Value> {
+    prop_oneof![extreme().prop_map(|count| json!(count)), extreme().prop_map(|share| json!(format!("{share}%")))]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 100, rng_seed: proptest::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn extreme_numbers_overflow_nothing(
+        (surge, unavailable, seconds) in (extreme_amount(), extreme_amount(), extreme()),
+        annotation in proptest::sample::select(vec![i64::MIN, 1, i64::MAX]),
+        steps in proptest::collection::vec((extreme(), extreme(), 0..3_u64), 4),
+    ) {
+        let mut scene = Scene::new(deployment(1, surge, unavailable));
+        for (replicas, others, image) in steps {
+            let spec = json!({"replicas": replicas, "template": template(image), "progressDeadlineSeconds": seconds});
+            scene.change(&json!({"spec": spec}));
+            for _ in 0..3 {
+                scene.pass();
+            }
+            prop_assert!(scene.sizes().iter().all(|size| *size >= 0), "{:?}", scene.sizes());
+            prop_assert!(scene.deployment().status.unavailable_replicas >= 0);
+
+            // Users can edit the sets, too.
+            for set in scene.sets() {
+                let address = Address::new("apps", "replicasets", "a", set.name());
+                let annotations = json!({revision::REVISION: annotation.to_string(), revision::MAX: annotation.to_string()});
+                let edit = json!({"metadata": {"annotations": annotations}, "spec": {"replicas": others}});
+                scene.world.patch(&Place { address, subresource: String::new() }, PatchKind::Merge, &edit).unwrap();
+                scene.pods.insert(set.name().to_owned(), (others / 2, others / 2));
+            }
+            for set in scene.sets() {
+                scene.publish(&set);
+            }
+        }
+    }
+}

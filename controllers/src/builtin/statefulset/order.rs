@@ -80,7 +80,8 @@ fn is_parallel(row: &Row<'_>) -> bool {
 
 fn version<'a>(row: &'a Row<'_>, ordinal: i32) -> &'a Version {
     let partition = row.set.spec.update_strategy.rolling_update.partition.unwrap_or(0);
-    let stays = row.set.spec.update_strategy.kind != "OnDelete" && ordinal < row.set.first_ordinal() + partition;
+    let first_updated = row.set.first_ordinal().saturating_add(partition);
+    let stays = row.set.spec.update_strategy.kind != "OnDelete" && ordinal < first_updated;
     if stays { &row.current } else { &row.update }
 }
 

@@ -163,3 +163,13 @@ fn names_of_others_are_no_ordinals() {
         |name: &str| identity::ordinal(&set, &serde_json::from_value(json!({"metadata": {"name": name}})).unwrap());
     assert_eq!((ordinal("db-7"), ordinal("db-07"), ordinal("db-x"), ordinal("other-1")), (Some(7), None, None, None));
 }
+
+#[test]
+fn the_largest_partition_after_a_first_ordinal_overflows_nothing() {
+    let mut scene = Scene::new(1, "OrderedReady", i32::MAX);
+    let place = Place { address: Address::new("apps", "statefulsets", "a", "db"), subresource: String::new() };
+    scene.0.patch(&place, PatchKind::Merge, &json!({"spec": {"ordinals": {"start": 5}}})).unwrap();
+
+    scene.settle();
+    assert_eq!(scene.0.read::<Pod>("pods").iter().map(|pod| pod.name()).collect::<Vec<_>>(), ["db-5"]);
+}
