@@ -19,6 +19,7 @@
 //! - a pod waits in at most one place of the queue (`queue::tests`);
 //! - an assumed placement stands until the watch shows the binding or the API denies it (`run::tests`);
 //! - a device is never given to two claims, and a pod that leaves gives its devices back (`devices::tests`);
+//! - a panic holds back only the workload or the object that caused it (`run::tests::a_panic_holds_back_only_its_workload`);
 //! - no event or condition holds up a decision (`run::tests::notes_that_hang_hold_nothing_up`).
 //!
 //! Tasks: [`run()`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:

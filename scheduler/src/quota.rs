@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_api::condition;
 use quorate_env::Scope;
+use quorate_env::contain::{Panic, Quarantine};
 use quorate_reflector::client::Client;
 use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
@@ -69,6 +70,8 @@ struct Controller {
     scope: Scope,
     /// By pool.
     memory: BTreeMap<String, Memory>,
+    /// By UID. A pool whose plan has panicked admits no pod, and loses its memory.
+    quarantine: Arc<Quarantine<String>>,
 }
 
 /// Ends only by being dropped.
@@ -98,6 +101,7 @@ pub(crate) async fn run(client: Client, link: Link, schedulers: Vec<String>, sco
             claims: None,
             scope: scope.clone(),
             memory: BTreeMap::new(),
+            quarantine: Arc::new(Quarantine::new("quota pools", &client.env().clock)),
         });
         is_settled = controller.round(all.into_values().collect(), &link).await;
         client.env().clock.sleep(PAUSE).await;
@@ -107,6 +111,8 @@ pub(crate) async fn run(client: Client, link: Link, schedulers: Vec<String>, sco
 impl Controller {
     /// Returns whether nothing is left to retry.
     async fn round(&mut self, pools: Vec<Arc<Pool>>, link: &Link) -> bool {
+        let quarantine = Arc::clone(&self.quarantine);
+        quarantine.release_due();
         self.memory.retain(|uid, _| pools.iter().any(|pool| pool.uid == *uid));
         let (mut admission, mut plans, mut is_settled) = (Admission::default(), Vec::new(), true);
         for (pool, spec) in model::in_force(&pools) {
@@ -115,7 +121,12 @@ impl Controller {
                 .namespaces
                 .extend(spec.tenants.iter().map(|tenant| (tenant.namespace.clone(), pool.key.1.clone())));
             let mut memory = self.memory.remove(&pool.uid).unwrap_or_default();
-            let Some((plan, is_waiting)) = self.plan(pool, spec, link, &mut memory).await else {
+            let planned = quarantine.run_async(&pool.uid, Box::pin(self.plan(pool, spec, link, &mut memory))).await;
+            if let Err(panic) = planned {
+                let subject = Subject(POOLS, &pool.key, &pool.uid);
+                api::record(&self.client, subject.event(Severity::Warning, Panic::REASON, &panic.to_string())).await;
+            }
+            let Ok(Some(Some((plan, is_waiting)))) = planned else {
                 is_settled = false;
                 continue;
             };

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::Env;
+use quorate_env::contain::Panic;
 use quorate_reflector::client::{self, Client, escape};
 
 use crate::api::{self, ApiError};
@@ -48,6 +49,8 @@ pub enum Error {
     TimedOut(String),
     #[error(transparent)]
     Api(#[from] ApiError),
+    #[error(transparent)]
+    Panicked(#[from] Panic),
 }
 
 impl From<client::Error> for Error {
@@ -67,6 +70,7 @@ impl Error {
             Self::Blocked(_) => "Blocked",
             Self::TimedOut(_) => "TimedOut",
             Self::Api(_) => "RequestFailed",
+            Self::Panicked(_) => Panic::REASON,
         }
     }
 }

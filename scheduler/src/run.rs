@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate_env::contain::{contain, contain_async, retry_delay};
 use quorate_env::{Env, Scope};
 use quorate_reflector::client::Client;
 use serde_json::Value;
+use tokio::sync::mpsc;
 use tracing::Instrument;
 
 use crate::filter::{Filter, FilterSet};
@@ -26,6 +29,7 @@ mod devices;
 mod gang;
 mod loss;
 mod observe;
+mod panics;
 mod preempt;
 mod report;
 mod requests;
@@ -39,6 +43,8 @@ mod why;
 
 use bind::Outcome;
 pub use loss::{Loss, loss};
+use observe::Input;
+use panics::{COMPONENT, Held, Suspect};
 use report::Reporter;
 use requests::Requests;
 use standby::Observer;
@@ -145,52 +151,85 @@ pub fn run(settings: Settings, standby: Option<Standby>, env: Env, scope: Scope)
     })
 }
 
+/// Runs the loop on one view after the other: see [`panics`].
 fn run_loop(warm: Option<Observer>, settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let Observer { mut scheduler, mut inbox, .. } = match warm {
-            Some(observer) => observer.acting_by(settings, &scope),
-            None => Observer::start(settings, &env, &scope),
+        let mut tasks = scope.child("view");
+        let mut observer = match warm {
+            Some(observer) => observer.acting_by(settings.clone(), &tasks),
+            None => Observer::start(settings.clone(), &env, &tasks),
         };
-        let mut bindings = Requests::new(scope.clone());
+
+        let mut unexplained = 0_u32;
         loop {
-            bindings.extend(scheduler.review_waiting(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
-            bindings.extend(scheduler.review_gangs());
-            bindings.extend(scheduler.review_devices(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
-            let next_release = scheduler.queue.release(env.clock.now());
-            let mut decisions = 0;
-            while decisions < DECISIONS_PER_TURN && scheduler.may_decide(bindings.len()) {
-                bindings.extend(scheduler.decide());
-                decisions += 1;
+            let outcome = contain_async(COMPONENT, &(), Box::pin(serve(&mut observer, &env, &tasks))).await;
+            tasks.cancel();
+            let Scheduler { suspect, held, .. } = observer.scheduler;
+            if let Some(suspect) = &suspect {
+                tracing::error!(key = ?suspect.key, object = suspect.reference.name, "holding the cause of a panic");
+                suspect.hold(&held);
+            } else if outcome.is_err() {
+                scope.token().run_until_cancelled(env.clock.sleep(retry_delay(unexplained))).await;
+                unexplained = unexplained.saturating_add(1);
             }
-            bindings.extend(scheduler.tenancy.take_answer());
-            scheduler.count_queue();
-            let idle = env.clock.now() + IDLE;
-            let wake = next_release.map_or(idle, |next| next.min(idle));
-            let more = scheduler.may_decide(bindings.len());
-            tokio::select! {
-                () = scope.cancelled() => return,
-                Some(input) = inbox.recv() => {
-                    scheduler.receive(input);
-                    for _ in 0..CHANGES {
-                        let Ok(input) = inbox.try_recv() else { break };
-                        scheduler.receive(input);
-                    }
-                }
-                Some(done) = bindings.next() => match done {
-                    Done::Bound(bound) => scheduler.settle(*bound),
-                    Done::Tried(preemption, outcome) => bindings.extend(scheduler.settle_dry_run(*preemption, outcome)),
-                    Done::Preempted(Some(failed)) => scheduler.settle_preemption(*failed),
-                    Done::Allocated(Some(refusal)) => scheduler.settle_allocation(*refusal),
-                    Done::Preempted(None) | Done::Allocated(None) => {}
-                    Done::Gang(settled) => scheduler.settle_gang(settled),
-                    Done::Written(written) => scheduler.settle_writes(*written),
-                },
-                () = scheduler.tenancy.changed() => scheduler.sync_tenancy(),
-                () = tokio::task::yield_now(), if more => {}
-                () = env.clock.sleep_until(wake) => {}
+            if scope.is_cancelled() {
+                return;
+            }
+
+            tasks = scope.child("view");
+            observer = Observer::holding(held, settings.clone(), &env, &tasks);
+            if let Some(suspect) = suspect {
+                observer.scheduler.reporter.panicked(suspect);
             }
         }
     })
+}
+
+/// Returns when the scope is cancelled, or the view has to be listed again.
+async fn serve(Observer { scheduler, inbox, .. }: &mut Observer, env: &Env, scope: &Scope) {
+    scheduler.receive_waiting(inbox);
+    let mut bindings = Requests::new(scope.clone());
+    loop {
+        bindings.extend(scheduler.review_waiting(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
+        bindings.extend(scheduler.review_gangs());
+        bindings.extend(scheduler.review_devices(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
+        scheduler.held.workloads.release_due();
+        let next_release = scheduler.queue.release(env.clock.now());
+        let mut decisions = 0;
+        while decisions < DECISIONS_PER_TURN && scheduler.may_decide(bindings.len()) {
+            bindings.extend(scheduler.decide());
+            scheduler.suspect = None;
+            decisions += 1;
+        }
+        bindings.extend(scheduler.tenancy.take_answer());
+        scheduler.count_queue();
+        let idle = env.clock.now() + IDLE;
+        let wake = next_release.map_or(idle, |next| next.min(idle));
+        let more = scheduler.may_decide(bindings.len());
+        // Only a list brings those objects back. It waits for a quiet moment, so that retries starve no pod.
+        if !more && bindings.len() == 0 && scheduler.is_listed() && !scheduler.held.objects.release_due().is_empty() {
+            return;
+        }
+        tokio::select! {
+            () = scope.cancelled() => return,
+            Some(input) = inbox.recv() => {
+                scheduler.receive(input);
+                scheduler.receive_waiting(inbox);
+            }
+            Some(done) = bindings.next() => match done {
+                Done::Bound(bound) => scheduler.settle(*bound),
+                Done::Tried(preemption, outcome) => bindings.extend(scheduler.settle_dry_run(*preemption, outcome)),
+                Done::Preempted(Some(failed)) => scheduler.settle_preemption(*failed),
+                Done::Allocated(Some(refusal)) => scheduler.settle_allocation(*refusal),
+                Done::Preempted(None) | Done::Allocated(None) => {}
+                Done::Gang(settled) => scheduler.settle_gang(settled),
+                Done::Written(written) => scheduler.settle_writes(*written),
+            },
+            () = scheduler.tenancy.changed() => scheduler.sync_tenancy(),
+            () = tokio::task::yield_now(), if more => {}
+            () = env.clock.sleep_until(wake) => {}
+        }
+    }
 }
 
 struct Scheduler {
@@ -219,6 +258,9 @@ struct Scheduler {
     /// The number of decisions so far.
     sequence: u64,
     tenancy: Tenancy,
+    held: Arc<Held>,
+    /// Set only during the work for it, so that it remains after a panic in that work.
+    suspect: Option<Suspect>,
 }
 
 impl Scheduler {
@@ -231,6 +273,8 @@ impl Scheduler {
         Self {
             profiles,
             reporter,
+            held: Held::new(&env.clock),
+            suspect: None,
             client: Client::new(client, env.clone()),
             timing: Timing::new(metrics.clone(), env.clock.clone()),
             metrics,
@@ -285,6 +329,24 @@ impl Scheduler {
 
     fn wake(&mut self, rules: FilterSet) {
         self.queue.wake(rules, self.env.clock.now());
+    }
+
+    fn receive(&mut self, mut input: Input) {
+        self.suspect = input.suspect.take();
+        if input.has_panicked
+            && let Some(suspect) = self.suspect.take()
+        {
+            self.reporter.panicked(suspect);
+        }
+        self.absorb(input);
+        self.suspect = None;
+    }
+
+    fn receive_waiting(&mut self, inbox: &mut mpsc::Receiver<Input>) {
+        for _ in 0..CHANGES {
+            let Ok(input) = inbox.try_recv() else { break };
+            self.receive(input);
+        }
     }
 
     fn learn(&mut self, change: Change) {
@@ -427,9 +489,10 @@ impl Scheduler {
         let (key, attempts) = self.queue.pop()?;
         let pod = self.pending.get(&key)?.clone();
         self.timing.begin_decision();
-        if self.waits_for_claims(&pod) || self.waits_for_quota(&pod) {
+        if self.waits_for_claims(&pod) || self.waits_for_quota(&pod) || self.defer_if_held(&pod, attempts) {
             return None;
         }
+        self.suspect = Some(Suspect::pod(&pod));
         let pod = match self.decide_gang(pod, attempts) {
             ControlFlow::Break(work) => return work,
             ControlFlow::Continue(pod) => pod,
@@ -439,7 +502,11 @@ impl Scheduler {
         }
         self.sequence += 1;
         let started = self.env.clock.now();
-        let decision = self.choose(&pod);
+        let Ok(decision) = contain(COMPONENT, &pod.key, || self.choose(&pod)) else {
+            Suspect::pod(&pod).hold(&self.held);
+            self.defer_if_held(&pod, attempts);
+            return None;
+        };
         self.metrics.duration.observe((self.env.clock.now() - started).as_secs_f64());
         match decision {
             Decision::Bind { node } => self.assume(pod, attempts, node),

@@ -30,6 +30,10 @@ pub(super) struct Trial<'v, 'p> {
 
 impl Drop for Trial<'_, '_> {
     fn drop(&mut self) {
+        // The view is discarded after a panic, and a second one here would abort the process.
+        if std::thread::panicking() {
+            return;
+        }
         for placed in &self.placements {
             self.view.remove_pod(&placed.key);
         }

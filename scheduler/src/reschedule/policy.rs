@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_env::Scope;
+use quorate_env::contain::contain_async;
 use quorate_reflector::client::{Client, text};
 use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
@@ -75,7 +76,10 @@ async fn once(client: &Client, policy: &Value, schedulers: &Schedulers) -> Value
         Progress::Cordoned(_) => {}
     };
     let outcome = match Request::from_json(&policy["spec"], schedulers.clone()) {
-        Ok(request) => super::run(client.kube().clone(), &request, !dry_run, client.env().clone(), &mut note).await,
+        Ok(request) => {
+            let run = super::run(client.kube().clone(), &request, !dry_run, client.env().clone(), &mut note);
+            contain_async("rescheduler", &key(policy), run).await.unwrap_or_else(|panic| Err(panic.into()))
+        }
         Err(error) => Err(error),
     };
     let (is_complete, reason, message) = match outcome {

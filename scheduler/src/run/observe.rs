@@ -9,14 +9,17 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use kube::api::{Api, ApiResource, DynamicObject};
+use quorate_env::contain::contain;
 use quorate_env::{Env, Scope};
 use quorate_reflector::{Event, Progress, Watch};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use super::Change;
 use super::devices::Update as DeviceUpdate;
+use super::panics::{COMPONENT, Held, Suspect};
 use super::preempt::Observed;
 use crate::api::key;
 use crate::devices::Kind as DeviceKind;
@@ -33,6 +36,10 @@ pub(super) struct Input {
     pub(super) storage: Option<Update>,
     pub(super) preemption: Option<Observed>,
     pub(super) devices: Option<DeviceUpdate>,
+    /// The object that has come or changed.
+    pub(super) suspect: Option<Suspect>,
+    /// Reading it has panicked, so the view stays as it was.
+    pub(super) has_panicked: bool,
 }
 
 /// Where the watches deliver.
@@ -40,12 +47,36 @@ pub(super) struct Input {
 pub(super) struct Sink {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) progress: Progress,
+    pub(super) held: Arc<Held>,
     pub(super) env: Env,
 }
 
 impl Sink {
     pub(super) fn watch(&self, api: Api<DynamicObject>) -> Watch {
         Watch::new(api, &self.env).lean().progress(&self.progress)
+    }
+
+    /// Passes on what `read` makes of an event, unless its object is held. Returns whether the loop is still there.
+    async fn send(
+        &self,
+        resource: &ApiResource,
+        event: Event<Value>,
+        read: impl FnOnce(Event<Value>) -> Option<Input>,
+    ) -> bool {
+        let suspect = match &event {
+            Event::InitApply(object) | Event::Apply(object) => Some(Suspect::object(resource, object)),
+            Event::Init | Event::InitDone | Event::Delete(_) => None,
+        };
+        if suspect.as_ref().is_some_and(|suspect| suspect.is_held(&self.held)) {
+            return true;
+        }
+
+        let input = match contain(COMPONENT, &suspect, || read(event)) {
+            Ok(Some(input)) => Input { suspect, ..input },
+            Ok(None) => return true,
+            Err(_) => Input { suspect, has_panicked: true, ..Input::default() },
+        };
+        self.inputs.send(input).await.is_ok()
     }
 }
 
@@ -66,7 +97,7 @@ pub(super) fn start(client: &kube::Client, sink: &Sink, scope: &Scope) {
         (ApiResource::erase::<CSIStorageCapacity>(&()), None, Some(Kind::Capacities)),
     ];
     for (resource, source, kind) in sources.into_iter().chain(storage) {
-        let watch = watch(Api::all_with(client.clone(), &resource), source, kind, sink.clone());
+        let watch = watch(client.clone(), resource.clone(), source, kind, sink.clone());
         scope.spawn_until_cancelled(&format!("watch-{}", resource.plural), watch);
     }
     for (kind, resource) in [
@@ -75,7 +106,7 @@ pub(super) fn start(client: &kube::Client, sink: &Sink, scope: &Scope) {
         (DeviceKind::TaintRules, ApiResource::erase::<DeviceTaintRule>(&())),
         (DeviceKind::Claims, ApiResource::erase::<ResourceClaim>(&())),
     ] {
-        let watch = watch_devices(Api::all_with(client.clone(), &resource), kind, sink.clone());
+        let watch = watch_devices(client.clone(), resource.clone(), kind, sink.clone());
         scope.spawn_until_cancelled(&format!("watch-{}", resource.plural), watch);
     }
     scope.spawn_until_cancelled("watch-podgroups", super::gang::watch(client.clone(), sink.clone()));
@@ -106,29 +137,38 @@ async fn watch_budgets(api: Api<DynamicObject>, sink: Sink) {
     }
 }
 
-async fn watch_devices(api: Api<DynamicObject>, kind: DeviceKind, sink: Sink) {
-    let mut events = sink.watch(api).optional().results::<Value>();
+async fn watch_devices(client: kube::Client, resource: ApiResource, kind: DeviceKind, sink: Sink) {
+    let mut events = sink.watch(Api::all_with(client, &resource)).optional().results::<Value>();
     let mut listed = BTreeSet::new();
+    let input = |update| Input { devices: Some(update), ..Input::default() };
     while let Some(event) = events.next().await {
-        let update = match event {
-            Ok(Event::Init) => {
-                listed.clear();
-                continue;
+        let is_open = match event {
+            Ok(event) => {
+                sink.send(&resource, event, |event| translate_device(kind, event, &mut listed).map(input)).await
             }
-            Ok(Event::InitApply(object)) => {
-                listed.insert(key(&object));
-                DeviceUpdate::Put(kind, key(&object), object)
-            }
-            Ok(Event::InitDone) => DeviceUpdate::Listed(kind, std::mem::take(&mut listed)),
-            Ok(Event::Apply(object)) => DeviceUpdate::Put(kind, key(&object), object),
-            Ok(Event::Delete(object)) => DeviceUpdate::Gone(kind, key(&object)),
-            Err(failure) if failure.is_refusal() => DeviceUpdate::Refused(kind),
-            Err(_) => continue,
+            Err(failure) if failure.is_refusal() => sink.inputs.send(input(DeviceUpdate::Refused(kind))).await.is_ok(),
+            Err(_) => true,
         };
-        if sink.inputs.send(Input { devices: Some(update), ..Input::default() }).await.is_err() {
+        if !is_open {
             return;
         }
     }
+}
+
+fn translate_device(kind: DeviceKind, event: Event<Value>, listed: &mut BTreeSet<PodKey>) -> Option<DeviceUpdate> {
+    Some(match event {
+        Event::Init => {
+            listed.clear();
+            return None;
+        }
+        Event::InitApply(object) => {
+            listed.insert(key(&object));
+            DeviceUpdate::Put(kind, key(&object), object)
+        }
+        Event::InitDone => DeviceUpdate::Listed(kind, std::mem::take(listed)),
+        Event::Apply(object) => DeviceUpdate::Put(kind, key(&object), object),
+        Event::Delete(object) => DeviceUpdate::Gone(kind, key(&object)),
+    })
 }
 
 fn resource(source: Source) -> ApiResource {
@@ -162,18 +202,19 @@ fn seen(source: Source, key: PodKey, object: &Value) -> Result<Change, Unreadabl
     })
 }
 
-async fn watch(api: Api<DynamicObject>, source: Option<Source>, kind: Option<Kind>, sink: Sink) {
-    let mut events = sink.watch(api).events::<Value>();
+async fn watch(client: kube::Client, resource: ApiResource, source: Option<Source>, kind: Option<Kind>, sink: Sink) {
+    let mut events = sink.watch(Api::all_with(client, &resource)).events::<Value>();
     let mut listed = Vec::new();
     let mut sharing = Sharing::default();
     while let Some(event) = events.next().await {
-        let mut told = translate(source, kind, event, &mut listed);
-        if let Some(Input { change: Some(Change::Pod(pod)), .. }) = &mut told {
-            sharing.share(pod);
-        }
-        if let Some(input) = told
-            && sink.inputs.send(input).await.is_err()
-        {
+        let read = |event| {
+            let mut input = translate(source, kind, event, &mut listed)?;
+            if let Some(Change::Pod(pod)) = &mut input.change {
+                sharing.share(pod);
+            }
+            Some(input)
+        };
+        if !sink.send(&resource, event, read).await {
             return;
         }
     }
@@ -222,5 +263,5 @@ fn applied(source: Option<Source>, kind: Option<Kind>, object: Value) -> Option<
         Some(Source::Nodes) => Some(Observed::images(&object)),
         _ => None,
     };
-    Some(Input { change, preemption, storage: kind.map(|kind| Update::Put(kind, key, object)), devices: None })
+    Some(Input { change, preemption, storage: kind.map(|kind| Update::Put(kind, key, object)), ..Input::default() })
 }

@@ -1,7 +1,7 @@
 //! What the scheduler tells people of a pod: the PodScheduled condition and events, off the path of the decisions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -9,11 +9,12 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::condition;
 use quorate_env::{Clock, Env, Scope};
 use quorate_reflector::client::{self, Client};
-use quorate_reflector::events::{Event, Recorder, Severity};
+use quorate_reflector::events::{Event, Queue, Recorder, Severity};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::panics::Suspect;
 use crate::api::{PODS, Subject, patch_status};
 use crate::pod::{PodInfo, PodKey};
 
@@ -34,6 +35,10 @@ pub(crate) struct Reporter {
     queue: mpsc::Sender<Note>,
     told: Arc<Mutex<BTreeMap<PodKey, Told>>>,
     clock: Clock,
+    recorder: Recorder,
+    scope: Scope,
+    /// Its task starts with the first panic.
+    panics: Arc<OnceLock<Queue>>,
 }
 
 #[derive(Clone, Debug)]
@@ -65,18 +70,24 @@ enum Outcome {
 
 struct Writer {
     client: Client,
-    recorder: Recorder,
     reporter: Reporter,
 }
 
 impl Reporter {
     pub(crate) fn start(client: &kube::Client, scheduler_name: &str, env: &Env, scope: &Scope) -> Self {
         let (queue, mut inbox) = mpsc::channel(WAITING);
-        let reporter = Self { queue, told: Arc::default(), clock: env.clock.clone() };
         let client = Client::new(client.clone(), env.clone()).with_timeout(WRITE_LIMIT);
         let instance = format!("{scheduler_name}-{}", env.random.suffix(8));
         let recorder = Recorder::series(client.clone(), scheduler_name, &instance).aggregating(REMEMBERED);
-        let writer = Writer { client, recorder, reporter: reporter.clone() };
+        let reporter = Self {
+            queue,
+            told: Arc::default(),
+            clock: env.clock.clone(),
+            recorder,
+            scope: scope.clone(),
+            panics: Arc::default(),
+        };
+        let writer = Writer { client, reporter: reporter.clone() };
         scope.spawn_until_cancelled("scheduler-notes", async move {
             let notes = futures::stream::poll_fn(move |context| inbox.poll_recv(context));
             notes.for_each_concurrent(IN_FLIGHT, |note| writer.write(note)).await;
@@ -120,6 +131,12 @@ impl Reporter {
         }
     }
 
+    pub(super) fn panicked(&self, suspect: Suspect) {
+        let queue =
+            self.panics.get_or_init(|| self.recorder.clone().spawn("events-panics", &self.scope).rate_limited());
+        queue.record(suspect.event());
+    }
+
     pub(super) fn has_reported(&self, key: &PodKey) -> bool {
         self.told().contains_key(key)
     }
@@ -145,7 +162,7 @@ impl Writer {
         if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await {
             self.reporter.forget(&note.key);
         }
-        self.recorder.publish(event(note)).await;
+        self.reporter.recorder.publish(event(note)).await;
     }
 
     /// Returns whether it was written. The view keeps no generations, and nearly all pending pods are in their first; for the

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use quorate_reflector::client::{items, text};
 use tokio::sync::{oneshot, watch};
 
+use super::panics::Suspect;
 use super::{Done, Scheduler, bind};
 use crate::filter::{CycleState, FilterSet};
 use crate::gang::Need;
@@ -108,7 +109,10 @@ impl Scheduler {
             && self.is_listed()
             && (self.gangs.is_listed() || !request.members.iter().any(PodInfo::is_in_group))
         {
-            let verdict = self.reserve(&request);
+            self.suspect = request.members.first().map(Suspect::pod);
+            let is_held = self.suspect.as_ref().is_some_and(|suspect| suspect.is_held(&self.held));
+            let verdict = if is_held { Verdict::Unfit } else { self.reserve(&request) };
+            self.suspect = None;
             self.answer(request.members, verdict, reply);
         }
     }

@@ -273,3 +273,97 @@ async fn notes_that_hang_hold_nothing_up() {
     assert!(env.clock.timeout(Duration::from_millis(500), both).await.is_ok());
     assert!(scope.close(Duration::from_secs(5)).await.is_empty());
 }
+
+/// A scheduler on fixed lists, whose profile `buggy` overflows in scoring. Returns the bodies of its POSTs as they come.
+fn run_with_buggy_profile(lists: Value, env: &Env, scope: &Scope) -> tokio::sync::watch::Receiver<Vec<Value>> {
+    let (posts, seen) = tokio::sync::watch::channel(Vec::new());
+    let (posts, lists) = (Arc::new(posts), Arc::new(lists));
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let (posts, lists) = (Arc::clone(&posts), Arc::clone(&lists));
+        async move {
+            let (head, body) = request.into_parts();
+            if head.uri.query().is_some_and(|query| query.contains("watch=")) {
+                return std::future::pending().await;
+            }
+            if head.method == Method::POST {
+                let body: Value = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap();
+                posts.send_modify(|posts| posts.push(body));
+            }
+            let items = lists.get(head.uri.path().rsplit('/').next().unwrap()).cloned().unwrap_or_else(|| json!([]));
+            let list =
+                json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": "9"}, "items": items});
+            Ok::<_, Infallible>(json_answer(200, &list))
+        }
+    });
+
+    let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
+    let mut buggy = Profile { name: "buggy".to_owned(), ..Profile::default() };
+    buggy.weights.fill(i64::MAX);
+    let profiles = vec![Profile::default(), buggy];
+    let settings = Settings { profiles, ..Settings::new(kube::Client::new(service, "default"), metrics) };
+    scope.spawn("scheduler", run(settings, None, env.clone(), scope.child("scheduler")));
+    seen
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(debug_assertions), ignore = "its bug is an overflow, which only panics with overflow checks")]
+async fn a_panic_holds_back_only_its_workload() {
+    let object = |name: &str, mut spec: Value| {
+        spec["containers"] = json!([{}]);
+        json!({"metadata": {"name": name, "namespace": "a", "uid": name, "resourceVersion": "1"}, "spec": spec})
+    };
+    // A gang panics in the middle of a trial on the view, and a single pod in the pure choice.
+    let member = json!({"schedulerName": "buggy", "schedulingGroup": {"podGroupName": "gang"}});
+    let lists = json!({
+        "nodes": [{"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": "4", "memory": "1Gi", "pods": "9"}}}],
+        "podgroups": [object("gang", json!({"schedulingPolicy": {"gang": {"minCount": 2}}}))],
+        "pods": [
+            object("gang-0", member.clone()), object("gang-1", member),
+            object("single", json!({"schedulerName": "buggy"})),
+            object("sound", json!({"schedulerName": "default-scheduler"})),
+        ],
+    });
+    let (env, scope) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1), Scope::root("test"));
+    let mut posts = run_with_buggy_profile(lists, &env, &scope);
+
+    let outcome = |posts: &Vec<Value>| -> BTreeSet<String> {
+        let line = |post: &Value| match post["reason"].as_str() {
+            Some("InternalError") => Some(format!("{} has an event", post["regarding"]["name"].as_str()?)),
+            _ => Some(format!("{} is on {}", post["metadata"]["name"].as_str()?, post["target"]["name"].as_str()?)),
+        };
+        posts.iter().filter_map(line).collect()
+    };
+    let expected = ["gang-0 has an event", "gang-1 has an event", "single has an event", "sound is on n"];
+    let complete = posts.wait_for(|posts| outcome(posts).len() >= expected.len());
+    drop(env.clock.timeout(Duration::from_millis(900), complete).await);
+
+    assert_eq!(Vec::from_iter(outcome(&posts.borrow())), expected);
+    assert!(scope.close(Duration::from_secs(5)).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_is_held_is_left_out_of_the_view_with_its_siblings() {
+    let object = |name: &str, owner: &str| {
+        let owners = json!([{"uid": owner, "controller": true}]);
+        let metadata = json!({"name": name, "namespace": "a", "uid": name, "ownerReferences": owners});
+        json!({"metadata": metadata, "spec": {"schedulerName": "default-scheduler"}})
+    };
+    let pods = [object("bad-0", "bad"), object("bad-1", "bad"), object("good-0", "good")];
+    let (env, scope) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1), Scope::root("test"));
+    let held = Held::new(&env.clock);
+    Suspect::object(&kube::api::ApiResource::erase::<k8s_openapi::api::core::v1::Pod>(&()), &pods[0]).hold(&held);
+
+    let client = client(move |request| {
+        let items = if request.uri().path().ends_with("/pods") { json!(pods) } else { json!([]) };
+        let list = json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": "9"}, "items": items});
+        (!request.uri().query().unwrap_or_default().contains("watch=")).then(|| json_answer(200, &list))
+    });
+    let settings = Settings::new(client, Metrics::register(&prometheus::Registry::new()).unwrap());
+    let Observer { mut scheduler, mut inbox, .. } = Observer::holding(held, settings, &env, &scope);
+    while !scheduler.is_listed() {
+        scheduler.receive(inbox.recv().await.unwrap());
+    }
+
+    assert_eq!(scheduler.pending.keys().map(|key| &key.1).collect::<Vec<_>>(), ["good-0"]);
+    assert!(scope.close(Duration::from_secs(5)).await.is_empty());
+}

@@ -47,7 +47,7 @@ pub(super) struct Written {
 }
 
 impl Scheduler {
-    pub(super) fn receive(&mut self, Input { change, storage, preemption, devices }: Input) {
+    pub(super) fn absorb(&mut self, Input { change, storage, preemption, devices, .. }: Input) {
         if let Some(update) = devices {
             self.observe_devices(update);
         }
