@@ -81,8 +81,13 @@ impl Rules {
             }
         }
         roles.retain(|_, count| *count > 0);
-        Need { count: self.min_count.saturating_sub(started.len()).max(roles.values().sum()), roles }
+        Need { count: self.min_count.saturating_sub(started.len()).max(total(&roles)), roles }
     }
+}
+
+/// The counts come from an annotation, which nothing validates.
+fn total(roles: &BTreeMap<String, usize>) -> usize {
+    roles.values().copied().fold(0, usize::saturating_add)
 }
 
 impl Need {
@@ -92,7 +97,7 @@ impl Need {
 
     /// Whether a pod of this role is one of those needed.
     pub(crate) fn wants(&self, role: &str) -> bool {
-        self.roles.get(role).is_some_and(|count| *count > 0) || self.count > self.roles.values().sum()
+        self.roles.get(role).is_some_and(|count| *count > 0) || self.count > total(&self.roles)
     }
 
     pub(crate) fn take(&mut self, role: &str) {

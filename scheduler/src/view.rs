@@ -45,9 +45,9 @@ impl NodeState {
     /// What is left for another pod, per resource.
     pub(crate) fn free(&self, resource: &str) -> i64 {
         if resource == PODS {
-            return self.node.allocatable.get(PODS) - i64::try_from(self.pods.len()).unwrap_or(i64::MAX);
+            return self.node.allocatable.get(PODS).saturating_sub(i64::try_from(self.pods.len()).unwrap_or(i64::MAX));
         }
-        self.node.allocatable.get(resource) - self.requested.get(resource)
+        self.node.allocatable.get(resource).saturating_sub(self.requested.get(resource))
     }
 
     pub(crate) fn put(&mut self, pod: PodInfo) {
@@ -59,10 +59,23 @@ impl NodeState {
 
     pub(crate) fn take(&mut self, key: &PodKey) -> Option<PodInfo> {
         let pod = self.pods.remove(key)?;
-        self.requested.subtract(&pod.requests);
-        self.assumed_requested.subtract(&pod.assumed_requests);
+        subtract(&mut self.requested, &pod.requests, self.pods.values().map(|other| &*other.requests));
+        subtract(
+            &mut self.assumed_requested,
+            &pod.assumed_requests,
+            self.pods.values().map(|other| &*other.assumed_requests),
+        );
         Some(pod)
     }
+}
+
+/// A sum that has saturated no longer knows its parts, so it is added up again from the `rest`.
+fn subtract<'a>(sum: &mut Resources, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
+    if sum.iter().all(|(_, amount)| amount < i64::MAX) {
+        return sum.subtract(part);
+    }
+    *sum = Resources::default();
+    rest.for_each(|other| sum.add(other));
 }
 
 /// A node with its row, as filters and scores take it.

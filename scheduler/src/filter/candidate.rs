@@ -61,6 +61,6 @@ impl<'a> Candidate<'a> {
         let requests = Amounts::of(&pod.requests);
         self.free.cpu = self.free.cpu.saturating_sub(requests.cpu.saturating_mul(delta));
         self.free.memory = self.free.memory.saturating_sub(requests.memory.saturating_mul(delta));
-        self.free_pods -= delta;
+        self.free_pods = self.free_pods.saturating_sub(delta);
     }
 }

@@ -93,8 +93,10 @@ pub(super) fn worth_trying(
             // What the node does not list may come from its devices, which the filters have counted.
             let listed =
                 smallest.iter().copied().chain([(PODS, 1)]).filter(|(name, _)| node.node.allocatable.get(name) > 0);
-            *now += listed.clone().map(|(name, by)| node.free(name).max(0) / by).min().unwrap_or(0);
-            *at_all += listed.map(|(name, by)| node.node.allocatable.get(name) / by).min().unwrap_or(0);
+            let fit_now = listed.clone().map(|(name, by)| node.free(name).max(0) / by).min().unwrap_or(0);
+            let fit_at_all = listed.map(|(name, by)| node.node.allocatable.get(name) / by).min().unwrap_or(0);
+            *now = now.saturating_add(fit_now);
+            *at_all = at_all.saturating_add(fit_at_all);
         }
     }
     let nominated = members.iter().find_map(|pod| view.node(view.preemption.nomination(&pod.key)?));

@@ -138,3 +138,42 @@ proptest! {
         }
     }
 }
+
+fn extreme() -> impl Strategy<Value = i64> {
+    prop::sample::select(vec![0, 1, 1 << 62, i64::MAX])
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, rng_seed: RngSeed::Fixed(16), ..ProptestConfig::default() })]
+
+    #[test]
+    fn extreme_amounts_overflow_nothing_and_leave_the_view_as_it_was(
+        nodes in prop::collection::vec((extreme(), extreme()), 3),
+        pods in prop::collection::vec((0..3_usize, extreme()), 0..8),
+        cpus in extreme(),
+    ) {
+        let mut view = View::default();
+        for (number, (cpus, pods)) in nodes.into_iter().enumerate() {
+            let metadata = json!({"name": format!("n{number}"), "labels": {ZONE_LABEL: "a"}});
+            let node = json!({"metadata": metadata, "status": {"allocatable": {"cpu": cpus, "pods": pods}}});
+            view.put_node(NodeInfo::from_json(&node).unwrap());
+        }
+        for (number, (node, cpus)) in pods.into_iter().enumerate() {
+            view.put_pod(pod(&format!("other-{number}"), cpus, json!({"nodeName": format!("n{node}")})));
+        }
+
+        let free = |view: &View| view.nodes().map(|own| own.free(CPU)).collect::<Vec<_>>();
+        let before = free(&view);
+        let members = gang(2, cpus, &json!({"priority": i32::MAX}));
+        drop(planned(&mut view, &in_one_zone(&members, None), true));
+        prop_assert_eq!(free(&view), before);
+    }
+}
+
+#[test]
+fn role_counts_that_add_up_beyond_any_integer_are_never_met() {
+    let annotations =
+        json!({quorate_api::quorate::scheduling::ROLE_MIN_COUNTS_ANNOTATION: format!("a={0},b={0}", usize::MAX)});
+    let need = crate::gang::Rules::from_json(&annotations, &json!({})).need(&[], &[], &[]);
+    assert_eq!((need.count, need.wants("c")), (usize::MAX, false));
+}

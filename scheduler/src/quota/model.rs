@@ -80,7 +80,7 @@ pub(crate) fn is_resource_name(name: &str) -> bool {
 
 pub(super) fn add(total: &mut [i64], amounts: &[i64], times: i64) {
     for (own, amount) in total.iter_mut().zip(amounts) {
-        *own = own.saturating_add(amount * times);
+        *own = own.saturating_add(amount.saturating_mul(times));
     }
 }
 

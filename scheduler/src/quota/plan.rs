@@ -285,7 +285,11 @@ fn choose(spec: &Spec, units: &mut [Unit]) {
         if unit.chosen && !unit.bound {
             add(&mut idle, &unit.amounts, -1);
             // A pool that is over its capacity evicts only for a resource that the unit needs.
-            unit.deficit = idle.iter().zip(&unit.amounts).map(|(idle, own)| if *own > 0 { -idle } else { 0 }).collect();
+            unit.deficit = idle
+                .iter()
+                .zip(&unit.amounts)
+                .map(|(idle, own)| if *own > 0 { idle.saturating_neg() } else { 0 })
+                .collect();
             starting.extend(unit.pods[0].group.as_ref().map(|(group, _)| (unit.tenant, group.clone())));
         }
     }

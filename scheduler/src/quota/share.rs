@@ -14,7 +14,7 @@ pub(super) struct Claim {
 /// must not exceed the capacity.
 pub(super) fn divide(capacity: i64, claims: &[Claim]) -> Vec<i64> {
     let share = |claim: &Claim, level: i128| {
-        let weighted = i64::try_from((level * i128::from(claim.weight)) >> PRECISION).unwrap_or(i64::MAX);
+        let weighted = i64::try_from(level.saturating_mul(claim.weight.into()) >> PRECISION).unwrap_or(i64::MAX);
         weighted.max(claim.guarantee).min(claim.demand)
     };
     let (mut low, mut high) = (0, i128::from(capacity) << PRECISION);

@@ -489,3 +489,27 @@ proptest! {
         }
     }
 }
+
+fn extreme() -> impl Strategy<Value = i64> {
+    prop::sample::select(vec![1, 1 << 40, i64::MAX])
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, rng_seed: RngSeed::Fixed(16), ..ProptestConfig::default() })]
+
+    #[test]
+    fn extreme_amounts_overflow_nothing_and_no_shares_exceed_the_capacity(
+        capacity in extreme(),
+        weights in prop::collection::vec(extreme(), 2),
+        pods in prop::collection::vec((0..2_usize, extreme(), any::<bool>()), 1..8),
+    ) {
+        let mut world = World::new(capacity, &[(weights[0], 0), (weights[1], 1)]);
+        for (tenant, cpus, is_bound) in pods {
+            world.submit(tenant, "job", 1, cpus, 0);
+            Arc::make_mut(world.pods[tenant].last_mut().unwrap()).bound = is_bound;
+        }
+
+        let shares: i128 = world.plan().accounts.iter().map(|account| i128::from(account.share[0])).sum();
+        prop_assert!(shares <= i128::from(world.spec.capacity[0]));
+    }
+}

@@ -44,7 +44,7 @@ pub(super) async fn cordon(client: &Client, nodes: Vec<&String>, report: Report<
 }
 
 pub(super) async fn apply(client: &Client, request: &Request, plan: &Plan, report: Report<'_>) -> Result<(), Error> {
-    let long_ago = client.env().clock.wall().as_second() - request.limits.budget_event_after_seconds;
+    let long_ago = client.env().clock.wall().as_second().saturating_sub(request.limits.budget_event_after_seconds);
     for (key, budget) in &plan.blocking {
         if budget.blocked_since.is_some_and(|since| since.as_second() <= long_ago) {
             warn_of(client, key, budget).await;

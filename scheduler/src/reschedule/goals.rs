@@ -13,6 +13,9 @@ use super::request::{Defragment, Request};
 use crate::filter::{CycleState, Filter};
 use crate::pod::{PodInfo, PodKey};
 
+/// In thousandths. A pod that names its node can request any amount, and the loads of all nodes are added up.
+const LOAD_MAX: i64 = 1 << 40;
+
 /// Leaves the view as the plan would leave the cluster.
 pub(super) fn plan(cluster: &mut Cluster, request: &Request) -> Plan {
     let (mut planner, goals) = (Planner::new(cluster, request), &request.goals);
@@ -32,7 +35,7 @@ pub(super) fn plan(cluster: &mut Cluster, request: &Request) -> Plan {
         planner.fit();
     }
     if let Some(goal) = &goals.balance {
-        planner.balance(goal.tolerance_percent * 10);
+        planner.balance(goal.tolerance_percent.saturating_mul(10).clamp(0, LOAD_MAX));
     }
     planner.finish()
 }
@@ -243,7 +246,7 @@ impl Planner<'_> {
             let used = state.requested.get(name).saturating_add(more.get(name));
             used.saturating_mul(1000).checked_div(state.node.allocatable.get(name))
         };
-        part(CPU).max(part(MEMORY)).unwrap_or(0)
+        part(CPU).max(part(MEMORY)).unwrap_or(0).clamp(0, LOAD_MAX)
     }
 
     /// Each move lowers the larger load of its two nodes by the tolerance or more, and gives up no preference of the pod, so

@@ -18,7 +18,9 @@ const ATTEMPTS: usize = 8;
 /// Moves by Unix second, and the resourceVersion that they were read at.
 async fn read(client: &Client) -> Result<(BTreeMap<i64, usize>, Value), ApiError> {
     let object = client.get(&CONFIG_MAPS.path(NAMESPACE, NAME)).await?.unwrap_or_default();
-    let mut moves: BTreeMap<i64, usize> = serde_json::from_str(text(&object, "/data/moves")).unwrap_or_default();
+    // Read in 32 bits, so that no sum of them overflows.
+    let moves: BTreeMap<i64, u32> = serde_json::from_str(text(&object, "/data/moves")).unwrap_or_default();
+    let mut moves: BTreeMap<i64, usize> = moves.into_iter().map(|(second, count)| (second, count as usize)).collect();
     // Moves from a clock that was ahead would use up the limit until that date.
     let now = client.env().clock.wall().as_second();
     moves.retain(|second, _| (now - HOUR..=now + HOUR).contains(second));

@@ -168,7 +168,7 @@ impl<'a> Planner<'a> {
         } else if budget.allowed <= 0 {
             self.plan.blocking.insert(key.clone(), budget.clone());
             Err(format!("its disruption budget {} allows no eviction", key.1))
-        } else if limits.budget_percent.is_some_and(|percent| spent >= budget.allowed * percent / 100) {
+        } else if limits.budget_percent.is_some_and(|percent| spent >= budget.allowed.saturating_mul(percent) / 100) {
             Err(format!("the plan has spent its share of the disruption budget {}", key.1))
         } else {
             Ok(Some(key.clone()))

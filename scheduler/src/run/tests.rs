@@ -367,3 +367,20 @@ async fn an_object_that_is_held_is_left_out_of_the_view_with_its_siblings() {
     assert_eq!(scheduler.pending.keys().map(|key| &key.1).collect::<Vec<_>>(), ["good-0"]);
     assert!(scope.close(Duration::from_secs(5)).await.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_counted_right_again_once_pods_of_the_largest_requests_have_left() {
+    let mut stage = stage(client(|_| None));
+    stage.learn(pod("small", "small", "n", "1"));
+    for name in ["huge", "huger"] {
+        let mut huge = pod(name, name, "n", "1");
+        Arc::make_mut(&mut huge.requests).set(CPU, i64::MAX);
+        stage.learn(huge);
+    }
+
+    for (name, free) in [("huge", 4000 - i64::MAX), ("huger", 1000)] {
+        stage.scheduler.learn(Change::Gone(Source::Pods, ("a".to_owned(), name.to_owned())));
+        assert_eq!(stage.free(), free);
+    }
+    stage.close().await;
+}
