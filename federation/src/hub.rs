@@ -6,11 +6,11 @@ use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 
 pub use crate::autoscaled::Autoscaled;
-use crate::client::api_client;
+use crate::client::{Client, api_client};
 pub use crate::config::{Config, Connect, FeatureLevel, Sign};
 use crate::members::Registry;
 pub use crate::view::streams::{REFUSAL_HINT as STREAM_REFUSAL_HINT, prefix as stream_prefix};
-use crate::{install, services};
+use crate::{install, leases, propagate, services};
 
 /// Runs the hub's controllers until the scope is cancelled.
 pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
@@ -23,11 +23,19 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
         let known = Registry::watch(&hub, Arc::clone(&config.connect), services::withdraw_from, &scope);
         let Some(members) = scope.token().run_until_cancelled(known).await else { return };
         tracing::info!(members = members.snapshot().len(), "member clusters loaded");
-        crate::propagate::spawn(hub.clone(), members.clone(), &config, &scope);
+
+        // Each restarts alone. Fencing in particular must go on granting Leases while placement fails.
+        let supervise = |name, start: fn(&Client, &Registry, &Config, &Scope)| {
+            let (hub, members, config) = (hub.clone(), members.clone(), config.clone());
+            scope.supervise(name, &env, move |part| start(&hub, &members, &config, part));
+        };
+        supervise("placement", |hub, members, config, part| {
+            propagate::spawn(hub.clone(), members.clone(), config, part)
+        });
         crate::enrollment::serve(&config, &hub, &members, &scope);
         crate::view::serve(&config.routes, &hub, &members, &scope);
-        crate::leases::start(hub.clone(), members.clone(), &scope);
-        services::spawn(&hub, &members, &scope);
+        supervise("fencing", |hub, members, _, part| leases::start(hub.clone(), members.clone(), part));
+        supervise("services", |hub, members, _, part| services::spawn(hub, members, part));
         scope.cancelled().await;
     })
 }

@@ -7,7 +7,8 @@
 //! Flow: templates and Placements on the hub → a stored decision → a rendered copy for each cluster → server-side apply
 //! → the copies' status, merged on the hub.
 //!
-//! Invariants: an unreachable member delays no other, and unreachability alone deletes nothing.
+//! Invariants: an unreachable member delays no other, and unreachability alone deletes nothing. A panic holds back only
+//! its namespace, copy or service (`propagate::planner::tests::panics`).
 //!
 //! Bounds: every queue, retry and request has a named constant in its module.
 //!

@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Scope};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use self::decisions::render;
@@ -96,6 +96,8 @@ struct Dirty {
     copies: BTreeMap<ObjectKey, BTreeSet<String>>,
     /// By namespace, the clusters whose claims or own objects have changed there.
     sites: BTreeMap<Arc<str>, BTreeSet<String>>,
+    /// The objects whose parsing has panicked, each with a reference to it. They are withheld until their next change.
+    unreadable: BTreeMap<ObjectKey, Value>,
     statuses: BTreeSet<ObjectKey>,
     reports: BTreeSet<Arc<str>>,
     policy_statuses: BTreeSet<PolicyName>,

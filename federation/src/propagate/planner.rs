@@ -15,6 +15,7 @@ mod loads;
 mod members;
 mod mistakes;
 mod moves;
+mod panics;
 mod policies;
 mod quotas;
 mod releases;
@@ -37,6 +38,7 @@ use std::time::Duration;
 
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
+use quorate_env::contain::Quarantine;
 use serde_json::Value;
 
 use self::members::{Fleets, Peer};
@@ -171,6 +173,8 @@ pub(super) struct Planner {
     /// Taken from the inbox, or added by the planner itself.
     dirty: Dirty,
     outbox: Outbox,
+    /// The namespaces whose planning has panicked.
+    quarantine: Arc<Quarantine<Arc<str>>>,
     fitting: unschedulable::Fitting,
     unplaced: unplaced::Unplaced,
     autoscaled: Autoscaled,
@@ -253,6 +257,7 @@ impl Planner {
             persisted: Persisted { revisions, undecodable, ..Persisted::default() },
             dirty: Dirty::default(),
             outbox: Outbox::default(),
+            quarantine: Arc::new(Quarantine::new("placement", &rest.env().clock)),
             fitting: unschedulable::Fitting::default(),
             unplaced: BTreeMap::new(),
             autoscaled,
@@ -371,6 +376,9 @@ impl Planner {
                 self.dirty.sites.entry(Arc::clone(namespace)).or_default().extend(new.claims.iter().cloned());
             }
         }
+        for (key, reference) in new.unreadable {
+            self.report_panic(key, vec![Arc::new(reference)]);
+        }
         self.inputs.policies.wide_mistakes.clear();
         self.dirty.tombstones |= new.tombstones;
         self.dirty.all_policies |= new.all_policies;
@@ -391,6 +399,7 @@ impl Planner {
 
     /// Works off everything that changes what the members should have. Returns how many copies it has planned.
     fn plan(&mut self) -> usize {
+        self.dirty.namespaces.extend(self.quarantine.release_due());
         self.plan_changed_clusters();
         self.plan_changed_sites();
         let concerns_webhooks =
@@ -399,11 +408,13 @@ impl Planner {
             || !self.dirty.namespaces.is_empty()
             || self.dirty.objects.iter().any(concerns_webhooks);
         for namespace in std::mem::take(&mut self.dirty.namespaces) {
-            self.schedule(&namespace);
-            self.review_mistakes(&namespace);
-            self.take_first_revisions(&namespace);
-            self.read_first_scales(&namespace);
-            self.dirty_objects_of(&namespace);
+            self.for_namespace(&namespace, |planner| {
+                planner.schedule(&namespace);
+                planner.review_mistakes(&namespace);
+                planner.take_first_revisions(&namespace);
+                planner.read_first_scales(&namespace);
+                planner.dirty_objects_of(&namespace);
+            });
             self.dirty.reports.insert(namespace);
         }
         if reviews_webhooks {
@@ -412,7 +423,7 @@ impl Planner {
 
         let mut planned = 0;
         while let Some((key, clusters)) = self.next_object() {
-            planned += self.plan_copies(&key, clusters.as_ref());
+            planned += self.for_object(&key, |planner| planner.plan_copies(&key, clusters.as_ref())).unwrap_or(0);
             for unit in self.inputs.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut) {
                 unit.staging.is_current = false;
             }

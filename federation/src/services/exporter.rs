@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_env::Scope;
+use quorate_env::contain::Panic;
 use serde_json::{Value, json};
 
 use super::changes::Changes;
@@ -18,7 +19,7 @@ use super::tunnel_record;
 use super::tunnel_writer::TunnelWriter;
 use super::worker::{Dirty, Queue, Worker};
 use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, hub_status, outdated, properties};
-use crate::client::{Client, Resource, api_client};
+use crate::client::{Client, Error, Resource, api_client};
 use crate::cluster::{API_VERSION, Cluster};
 use crate::members::{MemberCluster, Registry};
 use crate::watcher::Source;
@@ -225,7 +226,11 @@ impl Watches {
         for key in dirty.keys {
             let export = self.exports.get(&key).filter(|_| self.backends.is_some());
             let [services, slices] = self.backends.as_ref().map(|[a, b]| [a.of(&key), b.of(&key)]).unwrap_or_default();
-            let offer = export.as_ref().map(|export| offer::offer(export, &services, &slices)).transpose();
+            let offer = || export.as_ref().map(|export| offer::offer(export, &services, &slices)).transpose();
+            // A held export keeps its last offer, as one does that fails to decode.
+            let offer = worker
+                .plan(&key, export.as_deref(), offer)
+                .unwrap_or_else(|| Err(Error::status(500, Panic.to_string())));
             if let Ok(offer) = &offer {
                 let invalid = offer.as_ref().and_then(|offer| offer.as_ref().err().cloned());
                 inputs.push((key.clone(), export, invalid, services, slices));
@@ -239,21 +244,26 @@ impl Watches {
         for (key, export, invalid, services, slices) in &inputs {
             let mut directory = shared.lock();
             let Some(site) = directory.sites.get(cluster) else { break };
-            let (changes, conditions) = export_plan::plan(&Observed {
-                key,
-                cluster,
-                site,
-                sites: &directory.sites,
-                zones: directory.zones.as_ref(),
-                has_namespace: namespaces.get(&(String::new(), key.0.clone())).is_some_and(|active| *active == true),
-                record: self.records.get(key).as_deref(),
-                export: export.as_deref(),
-                invalid: invalid.as_ref(),
-                services,
-                slices,
-                refusal: worker.refusal(key).as_deref(),
-                now: &now,
-            });
+            let plan = || {
+                export_plan::plan(&Observed {
+                    key,
+                    cluster,
+                    site,
+                    sites: &directory.sites,
+                    zones: directory.zones.as_ref(),
+                    has_namespace: namespaces
+                        .get(&(String::new(), key.0.clone()))
+                        .is_some_and(|active| *active == true),
+                    record: self.records.get(key).as_deref(),
+                    export: export.as_deref(),
+                    invalid: invalid.as_ref(),
+                    services,
+                    slices,
+                    refusal: worker.refusal(key).as_deref(),
+                    now: &now,
+                })
+            };
+            let Some((changes, conditions)) = worker.plan(key, export.as_deref(), plan) else { continue };
             directory.report(cluster, key, conditions);
             plans.push(changes);
         }

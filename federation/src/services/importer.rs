@@ -51,17 +51,20 @@ pub(crate) fn import(rest: Client, scope: Scope) -> BoxFuture<'static, ()> {
                 let object = records.get(key);
                 // A newer hub may have written it. The import stays as it is.
                 let Some(record) = Record::of(object.as_deref()) else { continue };
-                plans.push(import_plan::plan(&Observed {
-                    key,
-                    object: object.as_deref(),
-                    record: &record,
-                    import: imports.get(key).as_deref(),
-                    services: &services.of(key),
-                    slices: &slices.of(key),
-                    health: &prober.set(key, &key.0, import_plan::targets(&record)),
-                    refusal: worker.refusal(key).as_deref(),
-                    now: &now,
-                }));
+                let plan = || {
+                    import_plan::plan(&Observed {
+                        key,
+                        object: object.as_deref(),
+                        record: &record,
+                        import: imports.get(key).as_deref(),
+                        services: &services.of(key),
+                        slices: &slices.of(key),
+                        health: &prober.set(key, &key.0, import_plan::targets(&record)),
+                        refusal: worker.refusal(key).as_deref(),
+                        now: &now,
+                    })
+                };
+                plans.extend(worker.plan(key, object.as_deref(), plan));
             }
             worker.write(plans).await;
         }

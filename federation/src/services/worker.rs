@@ -7,11 +7,13 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use quorate_env::Backoff;
+use quorate_env::contain::{Panic, Quarantine};
+use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use crate::client::{Client, Error};
+use crate::client::{Client, Error, Severity, record_event};
 use crate::watcher::Key;
 
 /// Services whose writes to one cluster are in flight at once.
@@ -64,25 +66,36 @@ pub(super) struct Worker {
     failed: BTreeMap<Key, Error>,
     backoff: Backoff,
     retry_at: Option<Instant>,
+    quarantine: Quarantine<Key>,
+    /// The objects whose Event about a panic has yet to be written.
+    panicked: Mutex<Vec<Value>>,
 }
 
 impl Worker {
     pub(super) fn new(rest: Client, queue: Arc<Queue>) -> Self {
         let backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
-        Self { rest, queue, failed: BTreeMap::new(), backoff, retry_at: None }
+        let quarantine = Quarantine::new("multi-cluster services", &rest.env().clock);
+        Self { rest, queue, failed: BTreeMap::new(), backoff, retry_at: None, quarantine, panicked: Mutex::default() }
+    }
+
+    /// Plans for one service, unless it is held after a panic. That is reported on `object` by the next [`Self::write`].
+    pub(super) fn plan<T>(&self, key: &Key, object: Option<&Value>, plan: impl FnOnce() -> T) -> Option<T> {
+        self.quarantine.run(key, plan).unwrap_or_else(|Panic| {
+            self.panicked.lock().extend(object.cloned());
+            None
+        })
     }
 
     /// Waits for a change, or until failed writes are due again.
     pub(super) async fn next(&mut self) -> Dirty {
         let clock = &self.rest.env().clock;
-        match self.retry_at {
-            Some(due) => tokio::select! {
-                () = self.queue.wake.notified() => {}
-                () = clock.sleep_until(due) => {}
-            },
-            None => self.queue.wake.notified().await,
+        tokio::select! {
+            () = self.queue.wake.notified() => {}
+            () = clock.sleep_until(self.retry_at.unwrap_or_else(|| clock.now())), if self.retry_at.is_some() => {}
+            () = self.quarantine.due() => {}
         }
         let mut dirty = std::mem::take(&mut *self.queue.dirty.lock());
+        dirty.keys.extend(self.quarantine.release_due());
         if self.retry_at.take_if(|due| *due <= clock.now()).is_some() {
             dirty.keys.extend(self.failed.keys().cloned());
         }
@@ -96,6 +109,10 @@ impl Worker {
     }
 
     pub(super) async fn write(&mut self, plans: Vec<Changes>) {
+        for object in std::mem::take(self.panicked.get_mut()) {
+            record_event(&self.rest, &object, Severity::Warning, Panic::REASON, &Panic.to_string()).await;
+        }
+
         let mut writes = Vec::new();
         for changes in plans {
             let rest = &self.rest;

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use quorate_env::Scope;
-use serde_json::Value;
+use quorate_env::contain::contain;
+use serde_json::{Value, json};
 
 use super::defaults::{self, Defaulted, Table};
 use super::deletion::{self, Tombstone};
@@ -180,9 +181,19 @@ impl Shared {
     }
 
     fn put(&self, kind: &Arc<Kind>, table: &Table, mut object: Value) {
-        let stored = Template::new(kind, &object).map(|template| Stored {
+        let key = ObjectKey::of(&kind.id, &object);
+        let parse = || Some((Template::new(kind, &object)?, defaults::find(table, &kind.id, &object)));
+        let parsed = contain("placement", &key, parse);
+        let has_panicked = parsed.is_err();
+        if has_panicked {
+            let reference =
+                json!({"apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": object["metadata"]});
+            self.hub.mark(|dirty| drop(dirty.unreadable.insert(key.clone(), reference)));
+        }
+
+        let stored = parsed.ok().flatten().map(|(template, defaulted)| Stored {
             template: Arc::new(template),
-            defaulted: defaults::find(table, &kind.id, &object),
+            defaulted,
             resource_version: text(&object, "/metadata/resourceVersion").into(),
             status: Arc::new(if kind.merges_status || &*kind.id == EXPORT {
                 object["status"].take()
@@ -190,7 +201,7 @@ impl Shared {
                 Value::Null
             }),
         });
-        let (key, uid) = (ObjectKey::of(&kind.id, &object), text(&object, "/metadata/uid"));
+        let uid = text(&object, "/metadata/uid");
         let revision = text(&object, "/metadata/resourceVersion").parse().unwrap_or_default();
         self.hub.latest.fetch_max(revision, Ordering::Relaxed);
         if let Some(earlier) = self.uid_of(&key).filter(|earlier| earlier != uid) {
@@ -202,7 +213,7 @@ impl Shared {
         if stored.is_some() {
             self.set(key.clone(), stored);
             self.withheld.lock().remove(&key);
-        } else if Template::is_withheld(kind, &object) {
+        } else if has_panicked || Template::is_withheld(kind, &object) {
             self.withheld.lock().insert(key.clone());
             self.set(key, None);
         } else {

@@ -35,6 +35,14 @@ pub(crate) struct Template {
 }
 
 impl Template {
+    /// Enough of the object for an Event about it.
+    pub(crate) fn reference(&self) -> Value {
+        let (key, resource) = (&self.key, &self.kind.resource);
+        let namespace = if key.is_namespace() { "" } else { &*key.namespace };
+        let metadata = json!({"namespace": namespace, "name": key.name, "uid": self.uid});
+        json!({"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata})
+    }
+
     /// `None` for what is never copied, and for what is being deleted.
     pub(crate) fn new(kind: &Arc<Kind>, object: &Value) -> Option<Self> {
         if is_never_copied(&ObjectKey::of(&kind.id, object), object) { None } else { Self::reduce(kind, object) }

@@ -163,10 +163,12 @@ impl Planner {
 
         let undecided = self.inputs.units.keys().filter(|namespace| !self.dirty.namespaces.contains(*namespace));
         for namespace in undecided.cloned().collect::<Vec<_>>() {
-            self.schedule(&namespace);
-            if self.review_mistakes(&namespace) {
-                self.dirty.namespaces.insert(Arc::clone(&namespace));
-            }
+            self.for_namespace(&namespace, |planner| {
+                planner.schedule(&namespace);
+                if planner.review_mistakes(&namespace) {
+                    planner.dirty.namespaces.insert(Arc::clone(&namespace));
+                }
+            });
             self.dirty.reports.insert(namespace);
         }
 
@@ -187,7 +189,7 @@ impl Planner {
                 continue;
             }
 
-            self.schedule(&namespace);
+            self.for_namespace(&namespace, |planner| planner.schedule(&namespace));
             for (cluster, peer) in self.inputs.peers_among(Some(&clusters)) {
                 for (key, _) in within(&peer.link.copies.lock().entries, &namespace) {
                     self.dirty.copy(key, cluster);

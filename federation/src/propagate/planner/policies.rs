@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_env::Scope;
-use serde_json::Value;
+use quorate_env::contain::contain;
+use serde_json::{Value, json};
 
 use super::mistakes::Wide;
 use crate::client::Resource;
@@ -41,6 +42,14 @@ fn watch_kind(hub: &Arc<Hub>, resource: Resource, scope: &Scope) -> Cache {
     })
 }
 
+/// A policy whose spec causes a panic is invalid: its status says so, and its objects stay as they are.
+fn parse(name: &PolicyName, object: &Value) -> Policy {
+    contain("placement", name, || Policy::parse(object)).unwrap_or_else(|panic| Policy {
+        invalid: Some(panic.to_string()),
+        ..Policy::parse(&json!({"metadata": object["metadata"], "spec": {}}))
+    })
+}
+
 impl Policies {
     pub(super) fn watch(hub: &Arc<Hub>, scope: &Scope) -> Self {
         Self {
@@ -71,7 +80,7 @@ impl Policies {
     /// Reads the policy from its watch. `None` if nothing has changed that a decision depends on.
     pub(super) fn refresh(&mut self, name: &PolicyName) -> Option<Change> {
         let object = self.object(name);
-        let policy = object.as_deref().map(Policy::parse);
+        let policy = object.as_deref().map(|object| parse(name, object));
         let old_safeguards = match &object {
             Some(object) => self.safeguards.insert(name.clone(), Safeguards::of(object)),
             None => self.safeguards.remove(name),

@@ -92,7 +92,9 @@ impl Planner {
         };
         let Some(seed) = seed else { return self.publish(&Review::default()) };
         let (mut review, mut listed, mut harmless) = (Review::default(), Vec::new(), Vec::new());
-        let is_deciding = self.inputs.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
+        // A held namespace is not planned, so its changes would be missing from the review.
+        let is_deciding = self.quarantine.holds_any()
+            || self.inputs.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
         for (name, peer) in &self.inputs.peers {
             if !self.inputs.hub.restore.lock().holds(&peer.link.uid) {
                 continue;

@@ -192,18 +192,22 @@ impl Planner {
             }
         }
         for (namespace, name) in due {
-            let note = self.inputs.units[&namespace][&name].rollout_note(&namespace);
-            self.announce_failure(&namespace, &name);
-            self.revise(&namespace, &name);
-            self.save_revision(&namespace, &name);
-            if !self.follow_scales(&namespace, &name) {
-                self.advance_rollout(&namespace, &name);
-            }
-            if note != self.inputs.units[&namespace][&name].rollout_note(&namespace) {
-                self.dirty.reports.insert(namespace);
-            }
+            self.for_namespace(&namespace, |planner| planner.tend_rollout(&namespace, &name));
         }
         self.erase_revisions();
+    }
+
+    fn tend_rollout(&mut self, namespace: &Arc<str>, name: &PolicyName) {
+        let note = self.inputs.units[namespace][name].rollout_note(namespace);
+        self.announce_failure(namespace, name);
+        self.revise(namespace, name);
+        self.save_revision(namespace, name);
+        if !self.follow_scales(namespace, name) {
+            self.advance_rollout(namespace, name);
+        }
+        if note != self.inputs.units[namespace][name].rollout_note(namespace) {
+            self.dirty.reports.insert(Arc::clone(namespace));
+        }
     }
 
     /// Some kinds have no conditions, and `kubectl describe` shows those of few.

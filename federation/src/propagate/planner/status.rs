@@ -151,28 +151,32 @@ impl Inputs {
 impl Planner {
     pub(super) fn write_statuses(&mut self) {
         for key in std::mem::take(&mut self.dirty.statuses) {
-            self.merge_status(key);
+            self.for_object(&key, |planner| planner.merge_status(key.clone()));
         }
         for namespace in std::mem::take(&mut self.dirty.reports) {
-            if self.review_mistakes(&namespace) {
-                // A ClusterPlacement's mistake can concern its other namespaces too.
-                let is_wide = self.inputs.units[&namespace].keys().any(|name| name.namespace != *namespace);
-                self.dirty.reports.extend(self.inputs.units.keys().filter(|_| is_wide).cloned());
-                self.dirty.namespaces.insert(Arc::clone(&namespace));
-            }
-            self.replan_budgets(&namespace);
-            self.replan_handovers(&namespace);
-            self.replan_quotas(&namespace);
-            self.replan_autoscalers(&namespace);
-            self.replan_releases(&namespace);
-            let names: Vec<_> =
-                self.inputs.units.get(&namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
-            for name in names {
-                self.report_unit(&namespace, name);
-            }
+            self.for_namespace(&namespace, |planner| planner.report_namespace(&namespace));
         }
         for name in std::mem::take(&mut self.dirty.policy_statuses) {
             self.report_policy(name);
+        }
+    }
+
+    fn report_namespace(&mut self, namespace: &Arc<str>) {
+        if self.review_mistakes(namespace) {
+            // A ClusterPlacement's mistake can concern its other namespaces too.
+            let is_wide = self.inputs.units[namespace].keys().any(|name| name.namespace != **namespace);
+            self.dirty.reports.extend(self.inputs.units.keys().filter(|_| is_wide).cloned());
+            self.dirty.namespaces.insert(Arc::clone(namespace));
+        }
+        self.replan_budgets(namespace);
+        self.replan_handovers(namespace);
+        self.replan_quotas(namespace);
+        self.replan_autoscalers(namespace);
+        self.replan_releases(namespace);
+        let names: Vec<_> =
+            self.inputs.units.get(namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
+        for name in names {
+            self.report_unit(namespace, name);
         }
     }
 

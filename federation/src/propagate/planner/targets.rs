@@ -204,6 +204,7 @@ impl Planner {
             || is_unreviewed
             || is_blocked
             || is_handing_over
+            || template.as_ref().is_some_and(|template| self.is_release_held(template))
             || winner.is_some_and(|unit| unit.staging.scales.is_presumed(key) || unit.proposals.concern(key))
             || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let defaulted = defaulted

@@ -7,6 +7,7 @@ mod jobs;
 mod lab;
 mod late_writes;
 mod operating;
+mod panics;
 mod replanning;
 mod rollouts;
 mod server;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use quorate_env::clock::Instant;
-use serde_json::json;
 
 use super::Planner;
 use crate::client::{Severity, record_event};
@@ -36,9 +35,7 @@ impl Planner {
             *due = now + REPEAT;
             let Some(template) = self.inputs.store.get(key).map(|stored| stored.template) else { continue };
 
-            let resource = &template.kind.resource;
-            let metadata = json!({"namespace": key.namespace, "name": key.name, "uid": template.uid});
-            let object = json!({"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata});
+            let object = template.reference();
             let step = if self.inputs.units_of(&key.namespace).any(|unit| unit.policy.is_some()) {
                 "add it to a Placement's spec.resources".to_owned()
             } else {

@@ -234,8 +234,12 @@ impl Planner {
             let is_idle = !unit.writing && !unit.is_mistaken && !unit.proposals.concern(&template.key);
             let is_due = is_idle && now.saturating_duration_since(since) >= after;
             self.fitting.timers.insert(id, if is_due { now } else { since });
-            if is_due && let Some(change) = self.fitting.next_change(&self.inputs, &template, &cluster, cause) {
-                self.propose(&template, cause, change);
+            if is_due {
+                self.for_object(&template.key, |planner| {
+                    if let Some(change) = planner.fitting.next_change(&planner.inputs, &template, &cluster, cause) {
+                        planner.propose(&template, cause, change);
+                    }
+                });
             }
         }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Method;
+use quorate_env::contain::contain_async;
 use serde_json::{Value, json};
 
 use self::grants::Clearance;
@@ -119,7 +120,10 @@ impl Task {
 }
 
 pub(crate) async fn perform(link: &Link, mut task: Task) {
-    let done = Box::pin(attempt(link, &mut task)).await.unwrap_or_else(|error| {
+    let subject = (&link.name, task.key.clone());
+    let attempted = contain_async("propagation", &subject, Box::pin(attempt(link, &mut task))).await;
+    let done = attempted.unwrap_or_else(|panic| Ok(Done::Unsettled(State::Failed, panic.to_string())));
+    let done = done.unwrap_or_else(|error| {
         tracing::debug!(%error, cluster = %link.name, object = %task.key, "failed to write a copy");
         let pending = if matches!(task.want, Want::Leave(_)) { State::DeletionPending } else { State::Pending };
         // The client has waited for Retry-After before it returned the error.

@@ -139,6 +139,10 @@ impl Lab {
         (copies, objects)
     }
 
+    pub(super) fn planner(&mut self) -> &mut Planner {
+        self.leader.as_mut().unwrap()
+    }
+
     /// The namespaces that were decided or planned since the last reports.
     pub(super) fn revisited(&self) -> Vec<String> {
         self.leader.as_ref().unwrap().dirty.reports.iter().map(ToString::to_string).collect()
