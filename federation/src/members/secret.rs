@@ -103,7 +103,8 @@ impl Stored {
     /// The merge patch that stores a new token. The spare stays while it has a quarter of that token's lifetime left.
     pub(super) fn patch(&self, account: &str, (token, new): (&str, Validity), used_spare: bool) -> Value {
         let is_lasting = |spare: &&str| {
-            used_spare || Validity::of_token(spare).is_some_and(|old| old.until - new.from > new.seconds() / 4)
+            used_spare
+                || Validity::of_token(spare).is_some_and(|old| old.until.saturating_sub(new.from) > new.seconds() / 4)
         };
         let current = text(&self.minified, "/users/0/user/token");
         let spare = self.spare().filter(is_lasting).or(matches!(self.origin, Origin::Account(_)).then_some(current));

@@ -224,7 +224,7 @@ impl Record {
 
     pub(crate) fn assign_ordinal_blocks(&mut self) {
         for assignment in &self.decision.clusters {
-            let next = self.ordinal_blocks.values().max().map_or(1, |last| last + 1);
+            let next = self.ordinal_blocks.values().max().map_or(1, |last| last.saturating_add(1));
             self.ordinal_blocks.entry(assignment.name.clone()).or_insert(next);
         }
     }

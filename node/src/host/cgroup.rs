@@ -369,7 +369,7 @@ impl PodLimits {
     }
 
     fn of(pod: &Pod) -> Self {
-        let mut request = 0;
+        let mut request = 0_i64;
         let mut init_request = 0;
         let mut quota = Some(0_i64);
         let mut memory = Some(0_i64);
@@ -379,10 +379,10 @@ impl PodLimits {
             match kind {
                 ContainerKind::Ephemeral => continue,
                 ContainerKind::Init => init_request = cpu.max(init_request),
-                ContainerKind::Sidecar | ContainerKind::Main => request += cpu,
+                ContainerKind::Sidecar | ContainerKind::Main => request = request.saturating_add(cpu),
             }
-            quota = quota.zip(amounts.cpu_limit_milli).map(|(sum, limit)| sum + limit);
-            memory = memory.zip(amounts.memory_limit).map(|(sum, limit)| sum + limit);
+            quota = quota.zip(amounts.cpu_limit_milli).map(|(sum, limit)| sum.saturating_add(limit));
+            memory = memory.zip(amounts.memory_limit).map(|(sum, limit)| sum.saturating_add(limit));
         }
         let whole = Amounts::of(crate::pod_spec::spec(pod).resources.as_ref());
         let request = whole.cpu_request_milli.or(whole.cpu_limit_milli).unwrap_or(request.max(init_request));
@@ -465,5 +465,14 @@ mod tests {
         whole.spec.as_mut().unwrap().resources = Some(serde_json::from_value(resources).unwrap());
         let limits = PodLimits { cpu_shares: 1024, cpu_quota: Some(200_000), memory: Some(3 << 20) };
         assert_eq!(PodLimits::of(&whole), limits);
+    }
+
+    #[test]
+    fn the_largest_amounts_give_the_largest_limits() {
+        let container = serde_json::json!({"name": "a", "resources": {"limits": {"cpu": "8Ei", "memory": "8Ei"}}});
+        let pod = serde_json::json!({"metadata": {}, "spec": {"containers": [container, container]}});
+
+        let limits = PodLimits::of(&serde_json::from_value(pod).unwrap());
+        assert_eq!((limits.cpu_weight(), limits.memory), (10_000, Some(i64::MAX)));
     }
 }

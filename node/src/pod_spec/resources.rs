@@ -9,6 +9,8 @@ use quorate_api::quantity::Quantity;
 pub(crate) const CPU_PERIOD_US: i64 = 100_000;
 const CPU_QUOTA_MIN_US: i64 = 1000;
 const CPU_SHARES_MIN: i64 = 2;
+/// The kernel's limit.
+const CPU_SHARES_MAX: i64 = 262_144;
 const CPU_SHARES_PER_CORE: i64 = 1024;
 
 /// What one container asks for and may use.
@@ -51,7 +53,7 @@ pub(crate) fn from_claim(pod: &Pod) -> impl Iterator<Item = &ContainerExtendedRe
 }
 
 pub(crate) fn cpu_shares(milli: i64) -> i64 {
-    (milli.saturating_mul(CPU_SHARES_PER_CORE) / 1000).max(CPU_SHARES_MIN)
+    (milli.saturating_mul(CPU_SHARES_PER_CORE) / 1000).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX)
 }
 
 pub(crate) fn cpu_quota(milli: i64) -> i64 {

@@ -347,7 +347,7 @@ impl CriRuntime {
     }
 
     pub async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
-        let timeout = i64::try_from(grace.as_secs()).unwrap_or(i64::MAX);
+        let timeout = timeout_seconds(grace);
         let request = proto::StopContainerRequest { container_id: id.to_owned(), timeout };
         gone_is_done(self.call(grace + SANDBOX_LIMIT, self.runtime.clone().stop_container(request)).await)
     }
@@ -376,7 +376,7 @@ impl CriRuntime {
         command: Vec<String>,
         timeout: Duration,
     ) -> Result<ExecOutput, RuntimeError> {
-        let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
+        let seconds = timeout_seconds(timeout);
         let request = proto::ExecSyncRequest { container_id: id.to_owned(), cmd: command, timeout: seconds };
         let answer = self.call(timeout + LIMIT_MARGIN, self.runtime.clone().exec_sync(request)).await?;
         Ok(ExecOutput { stdout: answer.stdout, stderr: answer.stderr, exit_code: answer.exit_code })
@@ -539,6 +539,11 @@ fn gone_is_done<T>(result: Result<T, RuntimeError>) -> Result<(), RuntimeError> 
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error),
     }
+}
+
+/// Runtimes multiply it to nanoseconds in 64 bits, where a longer time would wrap into the past.
+fn timeout_seconds(timeout: Duration) -> i64 {
+    u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX).into()
 }
 
 fn error_from(status: &tonic::Status) -> RuntimeError {

@@ -44,7 +44,7 @@ fn text(node: Usage, containers: &[Measured<'_>]) -> String {
     let labels = |own: &Measured<'_>| format!("{{container=\"{}\",{}}}", own.name, of_pod(own));
     let pods = containers.chunk_by(|a, b| (a.namespace, a.pod) == (b.namespace, b.pod)).map(|all| {
         let cpu: Duration = all.iter().map(|own| own.usage.cpu).sum();
-        let memory_bytes = all.iter().map(|own| own.usage.memory_bytes).sum();
+        let memory_bytes = all.iter().map(|own| own.usage.memory_bytes).fold(0, u64::saturating_add);
         (format!("{{{}}}", of_pod(&all[0])), Usage { cpu, memory_bytes, at: all[0].usage.at })
     });
     let starts = containers.iter().map(|own| format!("{} {:.3}", labels(own), own.started.as_duration().as_secs_f64()));

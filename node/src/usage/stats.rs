@@ -143,7 +143,8 @@ impl Collector {
                     })
                 })
                 .collect();
-            let memory_bytes = containers.iter().map(|container| container.usage.memory_bytes).sum();
+            let memory_bytes =
+                containers.iter().map(|container| container.usage.memory_bytes).fold(0, u64::saturating_add);
             let mut stats = PodStats { started: sandbox.created_at, containers, memory_bytes, ..Default::default() };
             if let Some(host) = &self.host {
                 self.measure_on_host(host, pod, with_disk, &mut stats).await;

@@ -248,7 +248,7 @@ impl Volumes {
 /// corrected at any time, so such a token is replaced often.
 fn renew_at(expires: Timestamp, life: SignedDuration, now: Timestamp) -> Timestamp {
     let began = expires.saturating_sub(life).unwrap_or(now);
-    let due = began.saturating_add((life * RENEW_AT_PERCENT / 100).min(RENEW_AT_MOST)).unwrap_or(Timestamp::MAX);
+    let due = began.saturating_add((life / 100 * RENEW_AT_PERCENT).min(RENEW_AT_MOST)).unwrap_or(Timestamp::MAX);
     let soon = now.saturating_add(RENEW_RETRY).unwrap_or(Timestamp::MAX);
     if began > soon { soon } else { due.max(soon) }
 }

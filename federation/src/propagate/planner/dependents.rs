@@ -82,7 +82,11 @@ impl Inputs {
         let first = first.filter(|(it, share)| *share > 0 && is_original(&it.name)).map(|(it, _)| &it.name).next();
         let mut propose = |position: u32, cluster: &str| {
             let own = record.ordinal_blocks.get(cluster).copied().unwrap_or(position);
-            let blocks = first.is_some_and(|first| first == cluster).then_some(0).into_iter().chain(own..);
+            let blocks = first
+                .is_some_and(|first| first == cluster)
+                .then_some(0)
+                .into_iter()
+                .chain(own..=u32::MAX / ordinals::BLOCK);
             let offset = blocks.map(|block| block * ordinals::BLOCK).find(|it| !taken.contains(it)).unwrap_or_default();
             taken.insert(offset);
             offset

@@ -36,7 +36,7 @@ impl Peer {
     }
 
     fn has_taken_over(&self, key: &ObjectKey) -> bool {
-        let has_run = |copy: &Observed| count(&copy.status, "ready") + count(&copy.status, "succeeded") > 0;
+        let has_run = |copy: &Observed| count(&copy.status, "ready") > 0 || count(&copy.status, "succeeded") > 0;
         let copies = self.link.copies.lock();
         let applied = copies.entries.get(key).filter(|entry| entry.is_applied()).and_then(|it| it.copy.as_deref());
 

@@ -190,7 +190,7 @@ impl Inputs {
             }
             let mut each = pod.clone();
             each.add(claims);
-            let (count, is_missing) = (missing + counts.surge, counts.is_refused || missing > 0);
+            let (count, is_missing) = (missing.saturating_add(counts.surge), counts.is_refused || missing > 0);
             if count > 0 && !load.is_lost && !each.is_empty() {
                 let claim = (&*key.kind == kinds::CLAIM).then(|| Arc::clone(&key.name));
                 load.needs.push(Shortage { each, count, claim, is_missing });

@@ -89,7 +89,8 @@ pub(crate) fn merge(template: &Template, previous: &Value, parts: &[Part<'_>], u
     } else if kind == "daemonset.apps" {
         current &= reporting.len() == parts.len();
         for field in DAEMON_COUNTS {
-            set_count(&mut status, field, parts.iter().map(|part| count(part.status, field)).sum());
+            let total = parts.iter().map(|part| count(part.status, field)).fold(0, u64::saturating_add);
+            set_count(&mut status, field, total);
         }
     }
     // The API server refuses to lower it.

@@ -82,7 +82,7 @@ pub(super) fn mac(node: IpAddr) -> [u8; 6] {
 /// A node's traffic to remote pods comes from an address in its pod range, so that replies take the tunnel too. IPAM never
 /// hands this address out.
 pub(super) fn node_address(pods: Ipv4Net) -> Ipv4Addr {
-    Ipv4Addr::from_bits(pods.network().to_bits() + 1)
+    Ipv4Addr::from_bits(pods.network().to_bits().saturating_add(1))
 }
 
 /// The same for a member, which has no pod range. The block is reserved, so no real network uses it.
