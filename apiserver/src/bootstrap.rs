@@ -34,6 +34,7 @@ use quorate_apiserver_server::loopback::{self, Client};
 use quorate_apiserver_server::server::Server;
 use quorate_apiserver_storage::fence::Fence;
 use quorate_apiserver_storage::{key, read_status};
+use quorate_env::contain::{contain_async, restarting};
 use quorate_env::{Backoff, Scope};
 use quorate_raft_store::{Consistency, Numbering, Op, Transaction, WatchRange};
 use serde_json::Value;
@@ -110,25 +111,28 @@ async fn work(server: &Server, term: u64) {
     let clock = &server.env().clock;
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, server.env().random.clone());
     let (client, fence) = loop {
-        match begin(server, term).await {
+        let begun = contain_async("bootstrap", &term, Box::pin(begin(server, term))).await;
+        match begun.map_err(Status::internal).flatten() {
             Ok(begun) => break begun,
             Err(status) => tracing::warn!(%status, term, "the cluster's bootstrap is tried again"),
         }
         clock.sleep(backoff.next_delay()).await;
     };
+    // A panic here would shut the member down, and the next leader would read the same object.
     tokio::join!(
-        endpoints::keep(server, &client),
-        Box::pin(definitions::keep(server, &client, &fence)),
-        Box::pin(rewrite::run(server, &fence)),
-        Box::pin(trust::keep(server, &client)),
-        Box::pin(api_services::keep(server, &client)),
-        Box::pin(type_checks::keep(server, &client)),
-        ledger_check::keep(server, &fence),
-        Box::pin(pod_groups::keep(server, &client)),
-        Box::pin(server.keep_anchors()),
-        Box::pin(pod_ranges::keep(server, &client)),
-        flow_control::keep(server, &client),
-        service_cidr::keep(server, &client, &fence)
+        restarting("endpoints", clock, || endpoints::keep(server, &client)),
+        restarting("definition names", clock, || definitions::keep_names(server, &client)),
+        restarting("definition cleanup", clock, || definitions::keep_cleaning(server, &client, &fence)),
+        restarting("rewrite", clock, || rewrite::run(server, &fence)),
+        restarting("trust", clock, || trust::keep(server, &client)),
+        restarting("API services", clock, || api_services::keep(server, &client)),
+        restarting("type checks", clock, || type_checks::keep(server, &client)),
+        restarting("ledgers", clock, || ledger_check::keep(server, &fence)),
+        restarting("pod groups", clock, || pod_groups::keep(server, &client)),
+        restarting("anchors", clock, || server.keep_anchors()),
+        restarting("pod ranges", clock, || pod_ranges::keep(server, &client)),
+        restarting("flow control", clock, || flow_control::keep(server, &client)),
+        restarting("service CIDR", clock, || service_cidr::keep(server, &client, &fence))
     );
 }
 

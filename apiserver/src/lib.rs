@@ -26,4 +26,5 @@
 pub mod bootstrap;
 pub mod founding;
 pub mod legacy_tokens;
+pub mod panics;
 pub mod signers;

@@ -24,6 +24,7 @@ use quorate_env::Scope;
 use quorate_raft_store::{Change, WatchRange};
 use serde_json::{Value, json};
 
+use crate::panics::Containment;
 use plan::Step;
 
 const GROUP: &str = "certificates.k8s.io";
@@ -45,6 +46,7 @@ struct Worker {
     server: Server,
     pki: Arc<Pki>,
     client: Client,
+    containment: Containment,
 }
 
 /// Starts them as tasks of `scope`, if the server has an authority.
@@ -57,8 +59,15 @@ pub fn start(server: &Server, fence: &Fence, scope: &Scope) {
     ] {
         let client = Client::new(server.in_process(Identity::controller(account), Some(fence.clone())));
         let client = client.as_manager("kube-controller-manager");
-        let worker =
-            Worker { duty, home: Home::new(GROUP, plural), server: server.clone(), pki: Arc::clone(pki), client };
+        let containment = Containment::new(account, server);
+        let worker = Worker {
+            duty,
+            home: Home::new(GROUP, plural),
+            server: server.clone(),
+            pki: Arc::clone(pki),
+            client,
+            containment,
+        };
         scope.spawn_lasting_until_cancelled(account, async move {
             loop {
                 if let Err(status) = worker.round().await {
@@ -74,6 +83,7 @@ impl Worker {
     /// Looks at all objects, then at those that change until the next round is due.
     async fn round(&self) -> Result<(), Status> {
         let (storage, clock) = (self.server.storage(), &self.server.env().clock);
+        self.containment.held.release_due();
         let (all, revision) = storage.all(&self.home, "").await?;
         if self.duty == Duty::TrustBundle {
             let bundle = self.bundle();
@@ -102,12 +112,17 @@ impl Worker {
     async fn look(&self, stored: &Stored) -> Result<(), Status> {
         let object = stored.object().map_err(stored_status)?.into_value();
         let (place, now) = (Place::of(&object)?, self.pki.now());
-        let outcome = match self.duty {
-            _ if stored.is_deleting() => Ok(()),
-            Duty::Requests => self.run(plan::of_request(&object, now), &place, object).await,
-            Duty::PodRequests => self.run(plan::of_pod_request(&object, now), &place, object).await,
-            Duty::TrustBundle => self.mend_bundle(&place, object).await,
+        let reference =
+            json!({"apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": object["metadata"]});
+        let work = async {
+            match self.duty {
+                _ if stored.is_deleting() => Ok(()),
+                Duty::Requests => self.run(plan::of_request(&object, now), &place, object).await,
+                Duty::PodRequests => self.run(plan::of_pod_request(&object, now), &place, object).await,
+                Duty::TrustBundle => self.mend_bundle(&place, object).await,
+            }
         };
+        let outcome = self.containment.run(&reference, work).await;
         // It has changed meanwhile, which the watch will tell.
         outcome.or_else(|status| if matches!(status.code, 404 | 409) { Ok(()) } else { Err(status) })
     }

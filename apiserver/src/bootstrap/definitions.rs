@@ -22,26 +22,32 @@ use serde_json::{Value, json};
 
 use super::rewrite::{Pieces, commit};
 use super::{RETRY_FIRST, RETRY_MAX};
+use crate::panics::Containment;
 
 /// Definitions are large: each write in flight takes megabytes.
 const CONCURRENT_WRITES: usize = 4;
 /// Objects that wait for their finalizers are looked at again after so long at most.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-pub(super) async fn keep(server: &Server, client: &Client, fence: &Fence) {
-    tokio::join!(keep_names(server, client), keep_cleaning(server, client, fence));
+fn reference(entry: &Entry) -> Value {
+    json!({"apiVersion": format!("{GROUP}/v1"), "kind": "CustomResourceDefinition", "metadata": {"name": entry.name}})
 }
 
-async fn keep_names(server: &Server, client: &Client) {
+pub(super) async fn keep_names(server: &Server, client: &Client) {
+    let containment = Containment::new("crd-naming", server);
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, server.env().random.clone());
     let (mut changes, mut done) = (server.definitions().changes(), Catalog::default());
     loop {
-        match name_all(server, client, &done).await {
+        if !containment.held.release_due().is_empty() {
+            done = Catalog::default();
+        }
+        match name_all(server, client, &done, &containment).await {
             Ok(catalog) => {
                 done = catalog;
                 backoff.reset();
-                if changes.changed().await.is_err() {
-                    return;
+                tokio::select! {
+                    changed = changes.changed() => if changed.is_err() { return },
+                    () = containment.held.due() => {}
                 }
             }
             Err(status) => {
@@ -53,12 +59,22 @@ async fn keep_names(server: &Server, client: &Client) {
 }
 
 /// Looks at the groups that have changed since `done`; gives the catalog that it went by.
-async fn name_all(server: &Server, client: &Client, done: &Catalog) -> Result<Catalog, Status> {
+async fn name_all(
+    server: &Server,
+    client: &Client,
+    done: &Catalog,
+    containment: &Containment,
+) -> Result<Catalog, Status> {
     // The names given in the last round must be known.
     server.learn_definitions().await?;
     let catalog = server.registry().catalog().clone();
     let now = Time::from_timestamp(server.env().clock.wall());
-    let changes: Vec<_> = catalog.unlike(done).flat_map(|(_, group)| naming::plan(group, now)).collect();
+    let mut changes = Vec::new();
+    for (_, group) in catalog.unlike(done) {
+        // The names of a group are decided together, and its newest definition is the likeliest cause of a panic.
+        let Some(newest) = group.values().max_by_key(|entry| entry.revision) else { continue };
+        changes.extend(containment.run(&reference(newest), async { Ok(naming::plan(group, now)) }).await?);
+    }
     let mut outcome = Ok(());
     for some in changes.chunks(CONCURRENT_WRITES) {
         let writes: Vec<_> =
@@ -77,14 +93,16 @@ async fn patch(client: &Client, entry: &Entry, mut patch: Value) -> Result<(), S
     }
 }
 
-async fn keep_cleaning(server: &Server, client: &Client, fence: &Fence) {
+pub(super) async fn keep_cleaning(server: &Server, client: &Client, fence: &Fence) {
+    let containment = Containment::new("crd-finalizer", server);
     let mut backoff = Backoff::new(RETRY_FIRST, LOOK_AGAIN, server.env().random.clone());
     let mut changes = server.definitions().changes();
     loop {
         let is_due = |entry: &&Arc<Entry>| entry.is_deleting && entry.finalizers.iter().any(|name| name == CLEANUP);
         let due: Vec<Arc<Entry>> = server.registry().catalog().entries().filter(is_due).cloned().collect();
+        containment.held.release_due();
         for entry in &due {
-            if let Err(status) = clean(server, client, fence, entry).await {
+            if let Err(status) = containment.run(&reference(entry), clean(server, client, fence, entry)).await {
                 tracing::warn!(%status, definition = entry.name, "its objects are not all deleted yet");
             }
         }

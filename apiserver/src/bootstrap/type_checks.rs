@@ -13,15 +13,19 @@ use quorate_raft_store::WatchRange;
 use serde_json::json;
 
 use super::{RETRY_FIRST, RETRY_MAX};
+use crate::panics::Containment;
+
+const MANAGER: &str = "validatingadmissionpolicy-status";
 
 pub(super) async fn keep(server: &Server, client: &Client) {
     if !server.settings().checks_policy_types {
         return;
     }
-    let client = client.as_manager("validatingadmissionpolicy-status");
+    let client = client.as_manager(MANAGER);
+    let containment = Containment::new(MANAGER, server);
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, server.env().random.clone());
     loop {
-        match check_and_wait(server, &client).await {
+        match check_and_wait(server, &client, &containment).await {
             Ok(()) => backoff.reset(),
             Err(status) => {
                 tracing::warn!(%status, "the types of admission policies are checked again");
@@ -31,20 +35,25 @@ pub(super) async fn keep(server: &Server, client: &Client) {
     }
 }
 
-/// Returns when a policy has changed.
-async fn check_and_wait(server: &Server, client: &Client) -> Result<(), Status> {
+/// Returns when a policy has changed, or is due again after a panic.
+async fn check_and_wait(server: &Server, client: &Client, containment: &Containment) -> Result<(), Status> {
+    containment.held.release_due();
     let home = Home::new("admissionregistration.k8s.io", "validatingadmissionpolicies");
     let (policies, revision) = server.storage().all(&home, "").await?;
     let mut outcome = Ok(());
     for policy in policies {
         let policy = policy.object().map_err(stored_status)?;
         if policy.get("/status/observedGeneration") != policy.get("/metadata/generation") {
-            outcome = outcome.and(check(server, client, policy).await);
+            outcome = outcome.and(containment.run(&policy.to_value(), check(server, client, policy)).await);
         }
     }
     outcome?;
     let (start, end) = home.range("");
-    server.storage().watch(WatchRange { start, end }, revision)?.next().await.map(drop).map_err(|end| unavailable(&end))
+    let mut watcher = server.storage().watch(WatchRange { start, end }, revision)?;
+    tokio::select! {
+        change = watcher.next() => change.map(drop).map_err(|end| unavailable(&end)),
+        () = containment.held.due() => Ok(()),
+    }
 }
 
 async fn check(server: &Server, client: &Client, policy: Object) -> Result<(), Status> {

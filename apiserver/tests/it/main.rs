@@ -37,6 +37,7 @@ mod node_feed;
 mod node_identity;
 mod outbound;
 mod owners;
+mod panics;
 mod plugins;
 mod pod_groups;
 mod pod_ranges;

@@ -10,7 +10,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Api;
 use quorate_api::quorate::volumes::node::BACKUPS_DUE;
+use quorate_env::contain::{Panic, Quarantine};
 use quorate_reflector::client::{Client, Error, Request};
+use quorate_reflector::events::{self, Event, Recorder, Severity};
 use quorate_reflector::{Cache, Retry, Watch, key};
 use quorate_restic::protocol::{BEGIN, FINISH, GROUP, LOCATE, PROXY, RESOURCE};
 use quorate_restic::record::{CONDITION, Condition, INTERVAL, Record};
@@ -30,6 +32,7 @@ const WATCH_RETRY: Retry = Retry::every(Duration::from_secs(1));
 /// The role and the Nodes are not watched, so they are written again after this.
 const RESYNC: Duration = Duration::from_secs(30);
 const MAX_DUE_PER_NODE: usize = 32;
+const COMPONENT: &str = "volume-backup";
 const ROLE: &str = "quorate:volume-backups";
 
 /// Serves `routes` and runs the background tasks until it is dropped.
@@ -44,6 +47,7 @@ pub fn run(leader: Leader, routes: &Routes) -> BoxFuture<'static, ()> {
             claims: Cache::default(),
             intervals: Cache::default(),
             changed: Notify::new(),
+            quarantine: Quarantine::new(COMPONENT, &leader.api.env().clock),
         };
         let api = &leader.api;
         let interval = |class: &Value| annotation(class, INTERVAL).map(str::to_owned);
@@ -75,6 +79,8 @@ struct Controller<'a> {
     claims: Cache<Claim>,
     intervals: Cache<String>,
     changed: Notify,
+    /// By the volume's name.
+    quarantine: Quarantine<String>,
 }
 
 /// A volume that has or wants backups.
@@ -96,6 +102,7 @@ impl Controller<'_> {
         let mut resync_at = clock.now();
 
         loop {
+            self.quarantine.release_due();
             let subjects = self.subjects().unwrap_or_default();
             let volumes = subjects.iter().map(|subject| (subject.volume.clone(), subject.policy.clone()));
             self.leader.volumes.send_replace(Arc::new(volumes.collect()));
@@ -175,10 +182,11 @@ impl Controller<'_> {
     async fn publish_due(&self, subjects: &[Subject], published: &mut BTreeMap<String, String>, is_resync: bool) {
         let busy = published.iter().filter(|(_, list)| !list.is_empty());
         let mut due: BTreeMap<String, Vec<&str>> = busy.map(|(node, _)| (node.clone(), Vec::new())).collect();
-        for Subject { volume, policy, .. } in subjects {
+        for subject @ Subject { volume, policy, .. } in subjects {
             let Some(node) = &volume.node else { continue };
             let names = due.entry(node.clone()).or_default();
-            if names.len() < MAX_DUE_PER_NODE && schedule::is_due(volume, policy, self.leader.now()) {
+            let is_due = || schedule::is_due(volume, policy, self.leader.now());
+            if names.len() < MAX_DUE_PER_NODE && self.decide(subject, is_due).await == Some(true) {
                 names.push(&volume.name);
             }
         }
@@ -198,8 +206,23 @@ impl Controller<'_> {
         }
     }
 
-    async fn publish_condition(&self, Subject { volume, policy, claim }: &Subject) -> Result<(), Error> {
-        let wanted = schedule::condition(volume, policy, self.leader.now());
+    /// `None` while the volume is held after a panic, which is reported on its claim.
+    async fn decide<T>(&self, Subject { volume, .. }: &Subject, decision: impl FnOnce() -> T) -> Option<T> {
+        if let Ok(decided) = self.quarantine.run(&volume.name, decision) {
+            return decided;
+        }
+
+        let metadata = json!({"namespace": volume.claim_namespace, "name": volume.claim_name, "uid": volume.claim_uid});
+        let claim =
+            events::reference(&json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}));
+        let event = Event::new(claim, Severity::Warning, Panic::REASON, Panic.to_string());
+        Recorder::core(self.leader.api.clone(), COMPONENT).publish(event).await;
+        None
+    }
+
+    async fn publish_condition(&self, subject @ Subject { volume, policy, claim }: &Subject) -> Result<(), Error> {
+        let condition = || schedule::condition(volume, policy, self.leader.now());
+        let Some(wanted) = self.decide(subject, condition).await else { return Ok(()) };
         let Some(claim) = claim.as_ref().filter(|claim| claim.condition != wanted) else { return Ok(()) };
 
         let condition = match wanted {

@@ -164,6 +164,9 @@ impl World {
         if let panics @ 1.. = quorate_env::scope::panics() {
             recorder.failure(format!("{panics} tasks have panicked"));
         }
+        if let restarts @ 1.. = quorate_env::scope::restarts() {
+            recorder.failure(format!("{restarts} components have failed and were restarted"));
+        }
         History { ended: recorder.now(), ..std::mem::take(&mut *recorder.history()) }
     }
 }

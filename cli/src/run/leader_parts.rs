@@ -4,7 +4,7 @@ mod standby;
 
 use std::sync::Arc;
 
-use quorate_apiserver::legacy_tokens;
+use quorate_apiserver::{legacy_tokens, signers};
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::server::Server;
@@ -42,9 +42,6 @@ const RETRY_FIRST: std::time::Duration = std::time::Duration::from_millis(20);
 const RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 /// A follower warms its caches after this, when the elections and the start-up are over.
 const STANDBY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
-/// Between a failure of the parts and their next start; it grows while they go on failing.
-const RESTART_FIRST: std::time::Duration = std::time::Duration::from_millis(100);
-const RESTART_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The task that follows leadership and starts and ends the parts.
 pub(crate) struct LeaderParts {
@@ -156,9 +153,9 @@ async fn stand_by(
             () = parts.env.clock.sleep(STANDBY_DELAY), if warm.is_none() => {
                 warm = parts.server.ready().then(|| parts.warm_up(scope));
             }
-            Some(failure) = async { Some(warm.as_ref()?.scope.failed().await) } => {
+            Some(failure) = async { Some(warm.as_ref()?.failed().await) } => {
                 tracing::error!(failure, "the standby caches failed; restarting them");
-                if let Some(failed) = warm.take() { failed.scope.cancel(); }
+                if let Some(failed) = warm.take() { failed.cancel(); }
             }
         }
     }
@@ -178,43 +175,31 @@ async fn lead(parts: &Parts, term: u64, warm: Option<Warm>, scope: &Scope) {
     while !parts.server.ready() {
         parts.env.clock.sleep(RETRY_FIRST).await;
     }
-    let mut warm = match warm {
+    let warm = match warm {
         Some(warm) => warm.caught_up(&parts.server, &parts.env.clock).await,
         None => None,
     };
     tracing::info!(term, is_warm = warm.is_some(), "started leading");
-    let first = warm.as_ref().map(|warm| warm.scope.clone());
-    keep_running(first, scope, &parts.env, |scope| parts.start(&fence, warm.take(), scope)).await;
-}
-
-/// Starts the parts, in `first` if it is given, and all of them anew whenever one has failed: a leader without its scheduler
-/// would look alive. Ends only by being dropped.
-async fn keep_running(mut first: Option<Scope>, scope: &Scope, env: &Env, mut start: impl FnMut(&Scope)) {
-    let mut backoff = Backoff::new(RESTART_FIRST, RESTART_MAX, env.random.clone());
-    loop {
-        let run = first.take().unwrap_or_else(|| scope.part("parts"));
-        start(&run);
-        let failure = run.failed().await;
-        tracing::error!(failure, "scheduler or controllers failed; restarting them");
-        control_plane::report_unfinished(run.close(shutdown::HAND_OVER).await);
-        env.clock.sleep(backoff.next_delay()).await;
-    }
+    parts.start(&fence, warm, scope);
+    std::future::pending::<()>().await;
 }
 
 impl Parts {
     fn warm_up(&self, term: &Scope) -> Warm {
-        let scope = term.part("parts");
         let reader = |component, user| {
             let identity = Identity::new(user, &[]).authenticated();
             self.clients.client(component, standby::reader(&self.server, identity, &self.env.clock))
         };
         let scheduler = self.scheduler_settings(|| reader(SCHEDULER, SCHEDULER_USER));
-        let scheduler = scheduler.map(|settings| Standby::start(settings, &self.env, &scope.child("scheduler")));
-        let informers = self
-            .controllers
-            .is_some()
-            .then(|| Informers::start(&reader(CONTROLLERS, CONTROLLERS_USER), &self.env, &scope.child("controllers")));
-        Warm { scope, scheduler, informers }
+        let scheduler = scheduler.map(|settings| {
+            let part = term.part("scheduler");
+            (part.clone(), Standby::start(settings, &self.env, &part))
+        });
+        let informers = self.controllers.is_some().then(|| {
+            let part = term.part("controllers");
+            (part.clone(), Informers::start(&reader(CONTROLLERS, CONTROLLERS_USER), &self.env, &part))
+        });
+        Warm { scheduler, informers }
     }
 
     fn scheduler_settings(&self, client: impl FnOnce() -> kube::Client) -> Option<quorate_scheduler::Settings> {
@@ -223,70 +208,121 @@ impl Parts {
         Some(quorate_scheduler::Settings { profiles: self.profiles.clone(), own_thread: true, ..defaults })
     }
 
-    fn start(&self, fence: &Fence, warm: Option<Warm>, scope: &Scope) {
-        let (link, autoscaled) = (self.start_tenancy(fence, scope), hub::Autoscaled::default());
+    /// Each part restarts alone after a failure: a leader without its scheduler would look alive, and a bug in one part
+    /// must not stop the others.
+    fn start(&self, fence: &Fence, warm: Option<Warm>, term: &Scope) {
+        let supervise = |name, first: Option<Scope>, mut start: Box<dyn FnMut(&Self, &Fence, &Scope) + Send>| {
+            let (parts, fence, first) = (self.clone(), fence.clone(), first.unwrap_or_else(|| term.part(name)));
+            term.supervise_from(first, name, &self.env, Box::new(move |part| start(&parts, &fence, part)));
+        };
         let (standby, informers) = warm.map(|warm| (warm.scheduler, warm.informers)).unwrap_or_default();
+        let autoscaled = hub::Autoscaled::default();
+
+        // Quota pools are also enforced for an outside scheduler, so they do not depend on ours.
+        let has_tenancy = self.hub.is_none() && (self.scheduler.is_some() || self.controllers.is_some());
+        let link = has_tenancy.then(tenancy::Link::default);
+        if let Some(link) = link.clone() {
+            supervise(
+                "tenancy",
+                None,
+                Box::new(move |parts, fence, part| parts.start_tenancy(fence, link.clone(), part)),
+            );
+        }
+        if self.scheduler.is_some() {
+            let (first, mut standby) = standby.unzip();
+            let start = move |parts: &Self, fence: &Fence, part: &Scope| {
+                parts.start_scheduler(fence, link.clone(), standby.take(), part)
+            };
+            supervise("scheduler", first, Box::new(start));
+        }
+
+        if self.controllers.is_some() {
+            let (first, mut informers) = informers.unzip();
+            let autoscaled = autoscaled.clone();
+            let start = move |parts: &Self, fence: &Fence, part: &Scope| {
+                parts.start_controllers(fence, autoscaled.clone(), informers.take(), part)
+            };
+            supervise("controllers", first, Box::new(start));
+
+            if self.selection.includes("certificatesigningrequest") {
+                supervise("signers", None, Box::new(|parts, fence, part| signers::start(&parts.server, fence, part)));
+            }
+            if self.selection.includes("legacy-serviceaccount-token-cleaner") {
+                supervise(
+                    "token-cleaner",
+                    None,
+                    Box::new(|parts, fence, part| legacy_tokens::cleaner::start(&parts.server, fence, part)),
+                );
+            }
+            if let Some(backups) = self.volume_backups.clone().filter(|_| self.selection.includes("volume-backup")) {
+                supervise(
+                    "volume-backups",
+                    None,
+                    Box::new(move |parts, fence, part| backups.lead(&parts.server, fence, part)),
+                );
+            }
+        }
+
+        // A rehearsal has production's credentials for the member clusters.
+        if !self.is_rehearsal {
+            supervise(
+                "federation",
+                None,
+                Box::new(move |parts, fence, part| parts.start_federation(fence, autoscaled.clone(), part)),
+            );
+        }
+    }
+
+    fn start_scheduler(&self, fence: &Fence, link: Option<tenancy::Link>, standby: Option<Standby>, scope: &Scope) {
         let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
         if let Some(mut settings) = self.scheduler_settings(|| self.client(SCHEDULER, identity, fence)) {
             settings.link = link;
             let scheduler = quorate_scheduler::run(settings, standby, self.env.clone(), scope.child("scheduler"));
             scope.spawn_lasting("scheduler", scheduler);
         }
-        if let Some(metrics) = self.controllers.clone() {
-            let (parts, own_fence, signer) = (self.clone(), fence.clone(), self.server.clone());
-            let known = autoscaled.clone();
-            let clusters: MemberClusters = Arc::new(move |namespace, name| known.clusters(namespace, name));
-            let settings = quorate_controllers::Settings {
-                client: self.client(CONTROLLERS, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
-                client_for: Arc::new(move |name| parts.client(CONTROLLERS, Identity::controller(name), &own_fence)),
-                sign_token: Arc::new(move |of| {
-                    legacy_tokens::issue(&signer, of.namespace, of.secret, of.account, of.uid)
-                }),
-                metrics,
-                cluster_ca_pem: self.cluster_ca_pem.clone(),
-                node_grace: self.node_grace,
-                is_hub: self.hub.is_some(),
-                member_clusters: self.hub.is_some().then_some(clusters),
-                without_local_storage: self.without_local_storage,
-                load_balancer_nodes: self.load_balancer_nodes,
-                zone_failover: self.zone_failover,
-                without_forced_detach: self.without_forced_detach,
-                informers,
-                selection: self.selection.clone(),
-            };
-
-            let part = scope.child("controllers");
-            if self.selection.includes("certificatesigningrequest") {
-                quorate_apiserver::signers::start(&self.server, fence, &part);
-            }
-            if self.selection.includes("legacy-serviceaccount-token-cleaner") {
-                legacy_tokens::cleaner::start(&self.server, fence, &part);
-            }
-            if let Some(backups) = self.volume_backups.as_ref().filter(|_| self.selection.includes("volume-backup")) {
-                backups.lead(&self.server, fence, &part);
-            }
-            scope.spawn_lasting("controllers", quorate_controllers::run(settings, self.env.clone(), part));
-        }
-        // A rehearsal has production's credentials for the member clusters.
-        if !self.is_rehearsal {
-            self.start_federation(fence, autoscaled, scope);
-        }
     }
 
-    /// Quota pools are also enforced for an outside scheduler, so they do not depend on ours.
-    fn start_tenancy(&self, fence: &Fence, scope: &Scope) -> Option<tenancy::Link> {
-        if self.hub.is_some() || (self.scheduler.is_none() && self.controllers.is_none()) {
-            return None;
-        }
+    fn start_controllers(
+        &self,
+        fence: &Fence,
+        autoscaled: hub::Autoscaled,
+        informers: Option<Informers>,
+        scope: &Scope,
+    ) {
+        let Some(metrics) = self.controllers.clone() else { return };
+        let (parts, own_fence, signer) = (self.clone(), fence.clone(), self.server.clone());
+        let clusters: MemberClusters = Arc::new(move |namespace, name| autoscaled.clusters(namespace, name));
+        let settings = quorate_controllers::Settings {
+            client: self.client(CONTROLLERS, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
+            client_for: Arc::new(move |name| parts.client(CONTROLLERS, Identity::controller(name), &own_fence)),
+            sign_token: Arc::new(move |of| legacy_tokens::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
+            metrics,
+            cluster_ca_pem: self.cluster_ca_pem.clone(),
+            node_grace: self.node_grace,
+            is_hub: self.hub.is_some(),
+            member_clusters: self.hub.is_some().then_some(clusters),
+            without_local_storage: self.without_local_storage,
+            load_balancer_nodes: self.load_balancer_nodes,
+            zone_failover: self.zone_failover,
+            without_forced_detach: self.without_forced_detach,
+            informers,
+            selection: self.selection.clone(),
+        };
+
+        scope.spawn_lasting(
+            "controllers",
+            quorate_controllers::run(settings, self.env.clone(), scope.child("controllers")),
+        );
+    }
+
+    fn start_tenancy(&self, fence: &Fence, link: tenancy::Link, scope: &Scope) {
         let client = self.client(TENANCY, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
         let schedulers = Schedulers {
             names: self.profiles.iter().map(|profile| profile.name.clone()).collect(),
             packing: self.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect(),
         };
-        let link = tenancy::Link::default();
-        let config = tenancy::Config { client, schedulers, link: link.clone() };
+        let config = tenancy::Config { client, schedulers, link };
         scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));
-        Some(link)
     }
 
     fn start_federation(&self, fence: &Fence, autoscaled: hub::Autoscaled, scope: &Scope) {
@@ -303,30 +339,5 @@ impl Parts {
 
     fn client(&self, component: &'static str, identity: Identity, fence: &Fence) -> kube::Client {
         self.clients.client(component, self.server.in_process(identity, Some(fence.clone())))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::Duration;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_part_that_panics_or_ends_is_started_again() {
-        let (scope, env, starts) = (Scope::root("term"), Env::real(), Arc::new(AtomicUsize::new(0)));
-        let running = Arc::new(tokio::sync::Notify::new());
-        let start = |run: &Scope| match starts.fetch_add(1, Ordering::SeqCst) {
-            0 => run.child("controllers").spawn("broken", async { panic!("as this test wants") }),
-            1 => run.spawn_lasting("scheduler", async {}),
-            _ => running.notify_one(),
-        };
-        tokio::select! {
-            () = keep_running(None, &scope, &env, start) => {}
-            () = running.notified() => {}
-        }
-        assert_eq!(starts.load(Ordering::SeqCst), 3);
-        assert_eq!(scope.close(Duration::from_secs(5)).await, Vec::<String>::new());
     }
 }

@@ -18,16 +18,31 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 const READY_POLL: Duration = Duration::from_millis(50);
 
 pub(super) struct Warm {
-    /// Of the watches, and later of the parts that use them.
-    pub(super) scope: Scope,
-    pub(super) scheduler: Option<Standby>,
-    pub(super) informers: Option<Informers>,
+    /// Each with the part that has its watches, and later the component that uses them.
+    pub(super) scheduler: Option<(Scope, Standby)>,
+    pub(super) informers: Option<(Scope, Informers)>,
 }
 
 impl Warm {
+    pub(super) fn cancel(self) {
+        let parts = [self.scheduler.map(|(part, _)| part), self.informers.map(|(part, _)| part)];
+        parts.iter().flatten().for_each(Scope::cancel);
+    }
+
+    pub(super) async fn failed(&self) -> String {
+        tokio::select! {
+            Some(failure) = async { Some(self.scheduler.as_ref()?.0.failed().await) } => failure,
+            Some(failure) = async { Some(self.informers.as_ref()?.0.failed().await) } => failure,
+            else => std::future::pending().await,
+        }
+    }
+
     /// Call it after the fence is taken. `None` unless the caches then show every write of earlier leaders.
     pub(super) async fn caught_up(self, server: &Server, clock: &Clock) -> Option<Self> {
-        let groups = [self.scheduler.as_ref().map(Standby::progress), self.informers.as_ref().map(Informers::progress)];
+        let groups = [
+            self.scheduler.as_ref().map(|(_, standby)| standby.progress()),
+            self.informers.as_ref().map(|(_, informers)| informers.progress()),
+        ];
         let reached = async {
             let fenced = server.storage().store().confirm(Consistency::Local).await.ok()?;
             while groups.iter().flatten().any(|watches| watches.revision() < fenced.0) {
@@ -40,7 +55,7 @@ impl Warm {
             return Some(self);
         }
         tracing::warn!("the standby caches have not caught up; listing again");
-        self.scope.cancel();
+        self.cancel();
         None
     }
 }
