@@ -16,7 +16,8 @@ pub(crate) struct Install {
     /// Print the CustomResourceDefinitions instead of applying them.
     #[arg(long)]
     print: bool,
-    /// The cluster to change [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+    /// The cluster to change [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+    /// a command that writes uses kubectl's cluster, or refuses].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

@@ -72,7 +72,8 @@ pub(crate) struct Reschedule {
     /// Those of them whose profile packs. Their pods are neither spread by default nor balanced.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     packing_schedulers: Vec<String>,
-    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+    /// a command that writes uses kubectl's cluster, or refuses].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

@@ -42,7 +42,8 @@ pub(crate) struct Upgrade {
     /// Do not wait for the pods of Jobs and those with restartPolicy Never, which lose their work then.
     #[arg(long, conflicts_with_all = ["hold", "finish"])]
     interrupt_jobs: bool,
-    /// The cluster, and an administrator's credentials [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+    /// The cluster, and an administrator's credentials [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+    /// a command that writes uses kubectl's cluster, or refuses].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

@@ -47,7 +47,8 @@ struct Change {
     /// Only show the plan.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// The cluster [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+    /// The cluster [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+    /// a command that writes uses kubectl's cluster, or refuses].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 }

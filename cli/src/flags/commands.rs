@@ -140,7 +140,7 @@ pub(crate) struct ApiFlags {
     /// Apply the YAML and JSON files below this directory, at the start and when they change.
     #[arg(long, value_name = "DIR")]
     pub manifests: Option<PathBuf>,
-    /// Serve the old group-versions (extensions/v1beta1 and the like), stored as today's kinds.
+    /// Serve the old group-versions (extensions/v1beta1 and the like), stored as today's kinds, and honour pods' old annotations.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub legacy_apis: bool,
     /// Serve PodGroup and Workload (scheduling.k8s.io/v1beta1), and schedule gangs.
@@ -357,7 +357,8 @@ pub(crate) enum SimulatedAccess {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Client {
-    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+    /// a command that writes uses kubectl's cluster, or refuses].
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
@@ -462,7 +463,8 @@ pub(crate) enum Member {
     },
     /// Print a token with which one machine can join as a member within an hour. It hands out the keys of the CAs and the cluster's configuration files.
     Token {
-        /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+        /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+        /// a command that writes uses kubectl's cluster, or refuses].
         #[arg(long, value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
     },

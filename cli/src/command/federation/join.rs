@@ -23,7 +23,8 @@ pub(super) const POLL: Duration = Duration::from_millis(100);
 /// The hub that a command talks to.
 #[derive(Debug, Args)]
 pub(crate) struct Hub {
-    /// The hub's kubeconfig [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config].
+    /// The hub's kubeconfig [default: $KUBECONFIG, else DATA-DIR/kubeconfig, else ~/.kube/config;
+    /// a command that writes uses kubectl's cluster, or refuses].
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
 }
