@@ -30,7 +30,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
             scope.supervise(name, &env, move |part| start(&hub, &members, &config, part));
         };
         supervise("placement", |hub, members, config, part| {
-            propagate::spawn(hub.clone(), members.clone(), config, part)
+            propagate::spawn(hub.clone(), members.clone(), config, part);
         });
         crate::enrollment::serve(&config, &hub, &members, &scope);
         crate::view::serve(&config.routes, &hub, &members, &scope);
@@ -43,7 +43,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
 /// Validates the labels and annotations that switch a behaviour of the hub for one object.
 pub fn validate_switch(key: &str, value: &str) -> Result<(), String> {
     let switches =
-        [crate::propagate::LOCAL_LABEL, crate::fencing::NO_PODS_ANNOTATION, crate::credentials::EXCHANGE_ANNOTATION];
+        [propagate::LOCAL_LABEL, crate::fencing::NO_PODS_ANNOTATION, crate::credentials::EXCHANGE_ANNOTATION];
     if switches.contains(&key) && !matches!(value, "true" | "false") {
         return Err("expected \"true\" or \"false\"".to_owned());
     }

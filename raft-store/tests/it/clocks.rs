@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     async fn has_key(&self) -> bool {
-        self.leader().await.get("event".into(), Consistency::Linearizable).await.unwrap().0.is_some()
+        self.leader().await.get("event", Consistency::Linearizable).await.unwrap().0.is_some()
     }
 
     /// The key outlives half its TTL under one leader, and not the whole.

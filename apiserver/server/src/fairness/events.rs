@@ -82,6 +82,6 @@ mod tests {
         };
 
         assert_eq!([("a", 0), ("a", 1), ("b", 1), ("c", 60)].map(admitted), [2000, 50, 2000, 2000]);
-        assert_eq!(Vec::from_iter(allowance.nodes.keys()), ["c"]);
+        assert_eq!(allowance.nodes.keys().collect::<Vec<_>>(), ["c"]);
     }
 }

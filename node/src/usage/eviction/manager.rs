@@ -68,7 +68,7 @@ pub(crate) async fn start(runner: PodRunner, shared: Arc<Shared>, scope: &Scope)
     for signal in Signal::ALL.map(Signal::name).into_iter().chain(LIMIT_SIGNALS) {
         KUBELET.evictions.with_label_values(&[signal]);
     }
-    evictor.measure().await;
+    Box::pin(evictor.measure()).await;
     scope.spawn_lasting_until_cancelled("eviction", async move {
         loop {
             let pause = Box::pin(evictor.pass()).await;
