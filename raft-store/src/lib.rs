@@ -115,7 +115,7 @@ pub use status::{
 pub use store::Store;
 
 /// What this version can do; members agree on the lowest among them.
-pub const FEATURE_LEVEL: u32 = 9;
+pub const FEATURE_LEVEL: u32 = 10;
 
 /// The level of release 0.3.0. A member works beside no peer of a lower one, raises older data to it, and is ready only then.
 /// So only what applies old log entries asks for a level below it.
