@@ -94,11 +94,19 @@ impl Census {
     }
 }
 
-/// It would get claims of its own, which cannot be tried.
+/// The pod's generated claims stand in for those that its replacement would get.
 fn replacement(pod: &Value) -> Option<PodInfo> {
     let mut unbound = pod.clone();
-    unbound["spec"].as_object_mut()?.retain(|field, _| field != "nodeName" && field != "resourceClaims");
-    PodInfo::from_json(&unbound).ok().filter(|own| !own.finished && !own.deleting)
+    unbound["spec"].as_object_mut()?.remove("nodeName");
+    let mut own = PodInfo::from_json(&unbound).ok().filter(|own| !own.finished && !own.deleting)?;
+
+    // Under its old UID it would keep the devices that are reserved for it. Under a new one it owns no claim.
+    own.uid.push_str("-replacement");
+    own.claims.values_mut().for_each(|is_generated| *is_generated = false);
+    for claim in own.devices.iter_mut().flat_map(|devices| &mut devices.claims) {
+        claim.is_generated = false;
+    }
+    Some(own)
 }
 
 /// The pod's controller, or the pod itself. The ReplicaSets of one Deployment count as one.
@@ -179,6 +187,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::devices::Kind;
     use crate::node::NodeInfo;
 
     /// A ready pod that only `node` can run. `owner` is `KIND/NAME`, or empty.
@@ -199,15 +208,19 @@ mod tests {
         pod
     }
 
-    /// Of the nodes `a` and `b`, `a` is lost. The template of the StatefulSet `named` names it.
-    fn outages(pods: &[Value]) -> Vec<String> {
+    /// The nodes `a` and `b`.
+    fn cluster() -> View {
         let mut view = View::default();
         for name in ["a", "b"] {
             let allocatable = json!({"cpu": "4", "memory": "8Gi", "pods": "10"});
             let node = json!({"metadata": {"name": name, "labels": {"host": name}}, "spec": {}, "status": {"allocatable": allocatable}});
             view.put_node(NodeInfo::from_json(&node).unwrap());
         }
+        view
+    }
 
+    /// The node `a` is lost. The template of the StatefulSet `named` names it.
+    fn outages(pods: &[Value]) -> Vec<String> {
         let lost = BTreeSet::from(["a".to_owned()]);
         let mut census = Census::default();
         let named = json!({"metadata": {"namespace": "shop", "name": "named"}, "spec": {"template": {"spec": {"nodeName": "a"}}}});
@@ -216,7 +229,48 @@ mod tests {
             census.add_pod(pod, &lost);
         }
 
-        assess(&mut view, &lost, census).outages
+        assess(&mut cluster(), &lost, census).outages
+    }
+
+    /// Two pods hold the two devices of the lost node `a`, and `b` has `spare` devices.
+    fn objections_with_devices(spare: usize) -> Vec<String> {
+        let mut view = cluster();
+        view.devices.put(Kind::Classes, &(String::new(), "gpu".to_owned()), Some(&json!({"spec": {}})));
+        for (node, count) in [("a", 2), ("b", spare)] {
+            let devices: Vec<Value> = (0..count).map(|number| json!({"name": format!("g{number}")})).collect();
+            let pool = json!({"name": node, "resourceSliceCount": 1});
+            let slice = json!({"spec": {"driver": "d", "nodeName": node, "pool": pool, "devices": devices}});
+            view.devices.put(Kind::Slices, &(String::new(), node.to_owned()), Some(&slice));
+        }
+
+        let lost = BTreeSet::from(["a".to_owned()]);
+        let mut census = Census::default();
+        for name in ["g0", "g1"] {
+            let owner = json!({"kind": "Pod", "name": name, "uid": name, "controller": true});
+            let result = json!({"request": "r", "driver": "d", "pool": "a", "device": name});
+            let claim = json!({
+                "metadata": {"ownerReferences": [owner], "finalizers": ["resource.kubernetes.io/delete-protection"]},
+                "spec": {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "gpu"}}]}},
+                "status": {"allocation": {"devices": {"results": [result]}}, "reservedFor": [owner]},
+            });
+            view.devices.put(Kind::Claims, &("shop".to_owned(), name.to_owned()), Some(&claim));
+
+            let mut holder = without(pod(name, "Job/train", "a"), "spec", "nodeSelector");
+            holder["metadata"]["uid"] = json!(name);
+            holder["spec"]["resourceClaims"] = json!([{"name": "gpu", "resourceClaimTemplateName": "gpu"}]);
+            holder["status"]["resourceClaimStatuses"] = json!([{"name": "gpu", "resourceClaimName": name}]);
+            view.put_pod(PodInfo::from_json(&holder).unwrap());
+            census.add_pod(&holder, &lost);
+        }
+
+        let loss = assess(&mut view, &lost, census);
+        assert_eq!(loss.notes, [""; 0]);
+        loss.objections
+    }
+
+    #[test]
+    fn each_replacement_needs_a_free_device() {
+        assert_eq!([0, 1, 2].map(|spare| objections_with_devices(spare).len()), [2, 1, 0]);
     }
 
     #[test]
