@@ -112,8 +112,8 @@ async fn probe_rounds(
         let checked = reported.iter().cycle().skip(first).take(PROBED_MAX.min(reported.len()));
 
         let known = |name: &str| findings.borrow().peers.get(name).copied().unwrap_or_default();
-        let probes: Vec<_> = probed.iter().map(|(name, peer)| probe(name, peer, known(name), &clock)).collect();
-        let checks: Vec<_> = checked.map(|(name, peer)| probe(name, peer, Health::FAILED, &clock)).collect();
+        let probes: Vec<_> = probed.iter().map(|(name, peer)| probe(name, peer, known(name), turn, &clock)).collect();
+        let checks: Vec<_> = checked.map(|(name, peer)| probe(name, peer, Health::FAILED, turn, &clock)).collect();
         let (peers, checks) = tokio::join!(join_all(probes), join_all(checks));
 
         let list = peers.iter().map(|(name, health)| (name.clone(), json!(health).to_string()));
@@ -142,8 +142,8 @@ pub(super) async fn publish(node: String, api: Api<Node>, mut report: Report, cl
     std::future::pending::<()>().await;
 }
 
-async fn probe(name: &str, peer: &Peer, before: Health, clock: &Clock) -> (String, Health) {
-    (name.to_owned(), before.probe(peer, clock).await)
+async fn probe(name: &str, peer: &Peer, before: Health, turn: usize, clock: &Clock) -> (String, Health) {
+    (name.to_owned(), before.probe(peer, turn, clock).await)
 }
 
 /// A refusal counts as an answer, because pods outlive their agent.

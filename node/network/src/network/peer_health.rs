@@ -6,7 +6,8 @@
 //! answer from any of the peer's pods refutes it.
 //!
 //! That packet expires before the peer's firewall sees it, so one pod, the sentinel, is probed too. Its silence counts only
-//! if it has answered before and no NetworkPolicy can be the cause.
+//! if it has answered before and no NetworkPolicy can be the cause. Pods take turns in both probes, so that a few that have
+//! lost their network neither hide a firewall nor cost the others their traffic.
 
 use std::net::IpAddr;
 
@@ -20,8 +21,8 @@ use super::{ipv6, probe, vxlan};
 
 /// Failed rounds in a row after which a peer is avoided.
 const FAILURES_TO_AVOID: u32 = 3;
-/// Pods of a peer that are probed after a failed round.
-const PODS_MAX: usize = 3;
+/// Pods of a peer that are probed in each round after a failed one.
+const PODS_MAX: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
@@ -47,20 +48,33 @@ pub(super) struct PeerPod {
 impl PodPath {
     /// `None` if none of the peer's `endpoints` is in its pod range.
     pub(super) fn new(source: IpAddr, range: IpNet, endpoints: impl Iterator<Item = PeerPod>) -> Option<Self> {
-        let pods: Vec<PeerPod> = endpoints.filter(|pod| range.contains(&pod.address)).take(PODS_MAX).collect();
+        let pods: Vec<PeerPod> = endpoints.filter(|pod| range.contains(&pod.address)).collect();
 
         (!pods.is_empty()).then_some(Self { source, range, pods })
     }
 
+    /// The pods that no policy isolates, from the one at `first` around to the one before it.
+    fn open_pods(&self, first: usize) -> impl Iterator<Item = IpAddr> {
+        let open = &self.pods[..self.pods.partition_point(|pod| !pod.may_be_isolated)];
+        let (before, after) = open.split_at(first.checked_rem(open.len()).unwrap_or(0));
+
+        after.iter().chain(before).map(|pod| pod.address)
+    }
+
+    /// The pods that can refute a failure in this round.
+    fn sample(&self, turn: usize) -> impl Iterator<Item = IpAddr> {
+        let isolated = self.pods.iter().filter(|pod| pod.may_be_isolated).map(|pod| pod.address);
+        self.open_pods(turn.wrapping_mul(PODS_MAX)).chain(isolated).take(PODS_MAX)
+    }
+
     /// The pod to probe in every round: `previous`, for as long as it qualifies.
-    fn sentinel(&self, previous: Option<IpAddr>) -> Option<IpAddr> {
+    fn sentinel(&self, previous: Option<IpAddr>, turn: usize) -> Option<IpAddr> {
         // Isolated pods cannot refute its silence, so the failure of the only open pod would cost them their traffic.
         if self.pods.get(1).is_some_and(|second| second.may_be_isolated) {
             return None;
         }
 
-        let open = self.pods.iter().filter(|pod| !pod.may_be_isolated).map(|pod| pod.address);
-        open.min_by_key(|address| Some(*address) != previous)
+        self.open_pods(turn).min_by_key(|address| Some(*address) != previous)
     }
 
     /// The peer's own address in its pod range.
@@ -120,8 +134,8 @@ impl Health {
         self.failures >= FAILURES_TO_AVOID
     }
 
-    /// All probes run at once, so that a round fits into its period.
-    pub(super) async fn probe(self, peer: &Peer, clock: &Clock) -> Self {
+    /// All probes run at once, so that a round fits into its period. `turn` counts the rounds.
+    pub(super) async fn probe(self, peer: &Peer, turn: usize, clock: &Clock) -> Self {
         let path = peer.path.as_ref();
         let silent_path = path.filter(|_| self.is_path_silent);
 
@@ -130,12 +144,12 @@ impl Health {
         let icmp = async { Some(probe::passes_icmp(silent_path.map(|_| peer.address)?, clock).await) };
         let pod = async {
             let path = path.filter(|_| self.failures > 0)?;
-            let probes: Vec<_> = path.pods.iter().map(|pod| probe::reaches(path.source, pod.address, clock)).collect();
+            let probes: Vec<_> = path.sample(turn).map(|pod| probe::reaches(path.source, pod, clock)).collect();
             Some(join_all(probes).await.contains(&true))
         };
         let sentinel = async {
             let previous = if let Sentinel::Answered(address) = self.sentinel { Some(address) } else { None };
-            let address = path?.sentinel(previous)?;
+            let address = path?.sentinel(previous, turn)?;
             Some((address, probe::refuses_datagram(path?.source, address, clock).await))
         };
 
@@ -151,12 +165,15 @@ impl Health {
         // A path that has never answered may lead through a firewall, so it takes both signs.
         let is_confirmed = if self.has_forwarded { passes_icmp || lacks_gateway } else { passes_icmp && lacks_gateway };
 
-        let is_expected = |address| [Sentinel::Any, Sentinel::Answered(address)].contains(&self.sentinel);
+        // A sentinel that is silent while another pod answers is no longer one.
+        let is_refuted = answers.pod == Some(true);
+        let is_expected =
+            |address| !is_refuted && [Sentinel::Any, Sentinel::Answered(address)].contains(&self.sentinel);
         let sentinel = answers.sentinel.filter(|(address, has_answered)| *has_answered || is_expected(*address));
         let is_filtered = sentinel.is_some_and(|(_, has_answered)| !has_answered);
 
         let is_down = self.has_answered && !answers.node;
-        let has_failed = (is_down || is_filtered || (is_path_silent && is_confirmed)) && answers.pod != Some(true);
+        let has_failed = (is_down || is_filtered || (is_path_silent && is_confirmed)) && !is_refuted;
 
         Self {
             has_answered: self.has_answered || answers.node,
@@ -171,6 +188,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::net::Ipv4Addr;
 
     use super::*;
@@ -201,6 +219,22 @@ mod tests {
         assert!(!is_avoided(healthy, round("node forwarding pod", 1, false)));
         assert!(!is_avoided(healthy, round("node forwarding", 2, false)), "it may have a firewall of its own");
         assert!(!is_avoided(healthy, answered("node forwarding")), "a policy may isolate it");
+
+        let refuted = healthy.after(round("node forwarding pod", 1, false));
+        assert!(!is_avoided(refuted, round("node forwarding", 1, false)), "it has lost its own network");
+    }
+
+    #[test]
+    fn every_open_pod_gets_its_turn() {
+        let address = |byte: u8| IpAddr::from([10, 0, 0, byte]);
+        let pods = (1..=30).map(|byte| PeerPod { may_be_isolated: byte > 20, address: address(byte) });
+        let path = PodPath::new(IpAddr::from([10, 0, 1, 0]), "10.0.0.0/24".parse().unwrap(), pods).unwrap();
+        let open: BTreeSet<IpAddr> = (1..=20).map(address).collect();
+
+        assert_eq!(path.sample(0).count(), PODS_MAX);
+        assert_eq!((5..8).flat_map(|turn| path.sample(turn)).collect::<BTreeSet<_>>(), open);
+        assert_eq!((5..25).filter_map(|turn| path.sentinel(None, turn)).collect::<BTreeSet<_>>(), open);
+        assert_eq!(path.sentinel(Some(address(3)), 9), Some(address(3)), "one that answers stays");
     }
 
     #[test]
@@ -213,7 +247,7 @@ mod tests {
                 "10.0.0.0/24".parse().unwrap(),
                 (1..).zip(isolation).map(pod),
             );
-            path.unwrap().sentinel(None).is_some()
+            path.unwrap().sentinel(None, 0).is_some()
         };
 
         assert!(has_sentinel(&[false]));
