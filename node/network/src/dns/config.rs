@@ -53,6 +53,11 @@ impl Config {
         error.map_or(Ok(config), Err)
     }
 
+    /// In place of settings that are lost, and may have named a resolver for any outside name.
+    pub(super) fn closed() -> Self {
+        Self { is_closed: true, ..Self::default() }
+    }
+
     /// The valid lines, and the first error.
     pub(super) fn salvage(data: &Data, zone: &Zone) -> (Self, Option<String>) {
         let mut config = Self::default();

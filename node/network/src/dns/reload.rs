@@ -76,13 +76,15 @@ pub(super) async fn start(responder: Arc<Responder>, sources: Sources, follow_ma
                 routes.config = Arc::new(config);
             }
             Err(error) => {
-                let message = format!("cannot read {error}; DNS uses its defaults until it has read a valid ConfigMap");
+                let message =
+                    format!("cannot read {error}; DNS resolves no outside name until it has read the ConfigMap");
                 tracing::warn!("{message}");
+                routes.config = Arc::new(Config::closed());
                 damage = Some(message);
             }
         }
     }
-    if routes.all().is_empty() {
+    if routes.all().is_empty() && !routes.config.is_closed {
         tracing::warn!(
             "found no usable resolver in {RESOLV_CONF}; add one there or to the ConfigMap {NAMESPACE}/{NAME}"
         );
@@ -330,5 +332,20 @@ mod tests {
         // Once it has had valid settings, it keeps them.
         assert_eq!(resolvers_after(&mut node, json!({})).await, [MACHINE; 3]);
         assert_eq!(resolvers_after(&mut node, data).await, [MACHINE; 3]);
+    }
+
+    #[tokio::test]
+    async fn a_damaged_copy_sends_no_name_to_the_machine_s_resolvers() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("dns-config.json"), "{").unwrap();
+        let mut node = new_node();
+        let scope = Scope::root("dns");
+        let _ends_the_task = scope.token().drop_guard();
+
+        let sources = Sources { state_dir: Some(directory.path().to_owned()), api: None };
+        start(Arc::clone(&node.responder), sources, false, &node.env, &scope).await;
+
+        assert!(node.responder.forwarder.routes().resolvers(&name("db.corp")).is_empty());
+        assert_eq!(resolvers_after(&mut node, json!({})).await, ["[192.0.2.1:53]"; 3]);
     }
 }
