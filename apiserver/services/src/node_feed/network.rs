@@ -11,6 +11,8 @@ const OWN_PREFIX: &str = "quorate.io/";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 const SCALE_DOWN_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 const CONDITIONS: [&str; 2] = ["Ready", "DirectRoutingBlocked"];
+/// Shown only while it is true, so that its node can clear it after a restart.
+const VXLAN_BLOCKED: &str = "VXLANBlocked";
 /// In the line of a node that is ready. Quotes within a label or an annotation are escaped.
 const READY: &[u8] = br#"{"status":"True","type":"Ready"}"#;
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -50,7 +52,9 @@ fn node(node: &Value) -> Value {
     let taints: Vec<&Value> = items(&spec["taints"]).filter(|taint| taint["key"] == SCALE_DOWN_TAINT).collect();
     let addresses: Vec<&Value> =
         items(&status["addresses"]).filter(|address| address["type"] == "InternalIP").collect();
-    let conditions = items(&status["conditions"]).filter(|own| CONDITIONS.iter().any(|kind| own["type"] == *kind));
+    let conditions = items(&status["conditions"]).filter(|own| {
+        CONDITIONS.iter().any(|kind| own["type"] == *kind) || (own["type"] == VXLAN_BLOCKED && own["status"] == "True")
+    });
     let conditions: Vec<Value> = conditions.map(|own| json!({"type": own["type"], "status": own["status"]})).collect();
     json!({
         "metadata": {
@@ -98,5 +102,13 @@ mod tests {
         assert_eq!(reported("1", "True"), reported("2", "True"));
         assert_ne!(reported("1", "True"), reported("1", "Unknown"));
         assert_eq!(reported("1", "True")["metadata"]["labels"], json!({"quorate.io/vxlan": "always"}));
+    }
+
+    #[test]
+    fn only_a_blocked_tunnel_is_shown() {
+        let reported = |status: &str| json!({"status": {"conditions": [{"type": VXLAN_BLOCKED, "status": status}]}});
+
+        assert_eq!(node(&reported("True"))["status"]["conditions"], reported("True")["status"]["conditions"]);
+        assert_eq!(node(&reported("False")), node(&json!({})));
     }
 }

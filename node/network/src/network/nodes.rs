@@ -19,6 +19,7 @@ pub(super) const VXLAN_LABEL: &str = "quorate.io/vxlan";
 /// The tunnel's rules close its port, which must not be one of a system service.
 const LOWEST_VXLAN_PORT: u16 = 1024;
 pub(super) const DIRECT_CONDITION: &str = "DirectRoutingBlocked";
+pub(super) const VXLAN_CONDITION: &str = "VXLANBlocked";
 /// On a Node whose agent has set up IPv6 for its pods. Others may have a range too, but no tunnel and no rules for it.
 pub(super) const IPV6_ANNOTATION: &str = "quorate.io/ipv6-pods";
 /// A node's IPv6 range holds every address that IPAM may give out.
@@ -35,6 +36,8 @@ pub(crate) struct VxlanSettings {
     has_invalid_port: bool,
     /// Its [`DIRECT_CONDITION`] is true.
     pub(super) reports_blocked_routes: bool,
+    /// Its [`VXLAN_CONDITION`] is true.
+    pub(super) reports_blocked_tunnel: bool,
 }
 
 impl Default for VxlanSettings {
@@ -45,6 +48,7 @@ impl Default for VxlanSettings {
             port: DEFAULT_PORT,
             has_invalid_port: false,
             reports_blocked_routes: false,
+            reports_blocked_tunnel: false,
         }
     }
 }
@@ -62,13 +66,15 @@ impl VxlanSettings {
     fn of(node: &Node) -> Self {
         let label = |key: &str| node.metadata.labels.as_ref()?.get(key);
         let port = label(VXLAN_PORT_LABEL).and_then(|text| vxlan_port(text));
-        let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let conditions = || node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let reports = |kind: &str| conditions().any(|it| it.type_ == kind && it.status == "True");
         Self {
             is_forced: label(VXLAN_LABEL).is_some_and(|value| value == "always"),
             is_labelled: label(VXLAN_LABEL).is_some(),
             port: port.unwrap_or(DEFAULT_PORT),
             has_invalid_port: port.is_none() && label(VXLAN_PORT_LABEL).is_some(),
-            reports_blocked_routes: conditions.any(|it| it.type_ == DIRECT_CONDITION && it.status == "True"),
+            reports_blocked_routes: reports(DIRECT_CONDITION),
+            reports_blocked_tunnel: reports(VXLAN_CONDITION),
         }
     }
 }

@@ -13,12 +13,10 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::fallback::{Action, Fallback, Round};
-use super::nodes::{DIRECT_CONDITION, IPV6_ANNOTATION, VXLAN_LABEL, VxlanSettings};
+use super::nodes::{DIRECT_CONDITION, IPV6_ANNOTATION, VXLAN_CONDITION, VXLAN_LABEL, VxlanSettings};
 use super::probe::{self, Finding};
 use super::tunnel_check::{PERIOD, Probes, WRITE_LIMIT, condition, write};
 use crate::proxy::nft::list;
-
-const VXLAN_CONDITION: &str = "VXLANBlocked";
 
 /// The pod range of each peer, by the peer's address.
 pub(super) type Peers = BTreeMap<Ipv4Addr, Ipv4Net>;
@@ -153,8 +151,8 @@ impl Check {
 
     /// A node that has had no tunnel gets no condition.
     async fn report_tunnelled(&mut self, blocked: BTreeSet<IpAddr>, targets: &Targets) {
-        let has_tunnel = !targets.tunnelled.is_empty() || !targets.ipv6.is_empty();
-        if !self.reported_tunnelled.as_ref().map_or(has_tunnel, |last| *last != blocked) {
+        let is_news = !targets.tunnelled.is_empty() || !targets.ipv6.is_empty() || targets.own.reports_blocked_tunnel;
+        if !self.reported_tunnelled.as_ref().map_or(is_news, |last| *last != blocked) {
             return;
         }
         let (reason, message) = if blocked.is_empty() {
@@ -192,4 +190,35 @@ fn direct_reason(blocked: &BTreeSet<Ipv4Addr>, own: VxlanSettings, is_abandoned:
         own.port
     );
     ("PodAddressesDropped", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_without_a_tunnel_clears_the_condition_of_an_earlier_run() {
+        let service = tower::service_fn(|_request: http::Request<Body>| async {
+            let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {}});
+            Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(node.to_string().into_bytes())))
+        });
+        let mut check = Check {
+            node: "n1".to_owned(),
+            api: Api::all(kube::Client::new(service, "default")),
+            clock: Clock::real(),
+            fallback: Fallback::default(),
+            reported_direct: None,
+            reported_tunnelled: None,
+        };
+        let mut targets = Targets::default();
+
+        check.report_tunnelled(BTreeSet::new(), &targets).await;
+        assert_eq!(check.reported_tunnelled, None);
+
+        targets.own.reports_blocked_tunnel = true;
+        check.report_tunnelled(BTreeSet::new(), &targets).await;
+        assert_eq!(check.reported_tunnelled, Some(BTreeSet::new()));
+    }
 }
