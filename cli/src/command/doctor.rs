@@ -237,7 +237,7 @@ async fn reach(member: &str, clock: &Clock) -> Finding {
 }
 
 async fn cluster(kubeconfig: PathBuf, clock: &Clock) -> anyhow::Result<Vec<Finding>> {
-    let (client, _ca) = command::token::connect(&Client { kubeconfig: Some(kubeconfig), output: Output::Text }).await?;
+    let client = command::token::connect(&Client { kubeconfig: Some(kubeconfig), output: Output::Text }).await?;
     let answer = client.send(http::Request::get("/version").body(kube::client::Body::empty())?).await?;
     let date = answer.headers().get(http::header::DATE).context("the member's answer has no date")?.to_str()?;
     let skew = clock.wall().duration_since(jiff::fmt::rfc2822::parse(date)?.timestamp()).abs();

@@ -36,7 +36,7 @@ pub(crate) fn run(flags: &History) -> anyhow::Result<()> {
     let env = Env::real();
     let since = env.clock.wall().saturating_sub(flags.since)?.max(Timestamp::UNIX_EPOCH);
     let text = command::block_on(async {
-        let (kube, _ca_hash) = command::token::connect(&flags.client).await?;
+        let kube = command::token::connect(&flags.client).await?;
         let namespace = flags.namespace.clone().unwrap_or_else(|| kube.default_namespace().to_owned());
         let client = Client::new(kube, env).repeating();
         let subject = Subject::parse(flags.object.as_deref(), &namespace, &Kinds::discover(&client).await?)?;

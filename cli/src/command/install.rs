@@ -40,7 +40,7 @@ pub(crate) fn run(install: &Install) -> anyhow::Result<()> {
     }
     command::block_on(async {
         let cluster = Client { kubeconfig: install.kubeconfig.clone(), output: Output::Text };
-        let (client, _ca) = command::token::connect(&cluster).await?;
+        let client = command::token::connect(&cluster).await?;
         for name in tenancy::install(client, feature, Env::real()).await? {
             command::print(&format!("{name} installed\n"))?;
         }

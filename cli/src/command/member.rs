@@ -19,7 +19,7 @@ pub(crate) fn run(words: &Words) -> anyhow::Result<()> {
     command::block_on(async {
         let text = match words {
             Words::List { client } => {
-                let (api, _ca) = command::token::connect(client).await?;
+                let api = command::token::connect(client).await?;
                 let status = status::ask_member(&api, &Clock::real()).await?;
                 match client.output {
                     Output::Json => serde_json::to_string_pretty(&status.members)? + "\n",
@@ -56,7 +56,7 @@ pub(crate) fn run(words: &Words) -> anyhow::Result<()> {
 
 /// What the members are after the change.
 async fn change(client: &Client, change: &Value) -> anyhow::Result<Status> {
-    let (api, _ca) = command::token::connect(client).await?;
+    let api = command::token::connect(client).await?;
     let request = http::Request::post(MEMBERS_PATH).header(http::header::CONTENT_TYPE, "application/json");
     api.request(request.body(serde_json::to_vec(change)?)?).await.map_err(command::said)
 }
@@ -71,7 +71,7 @@ async fn add(client: &Client, name: &str, peer: &str, learner: bool) -> anyhow::
 
 /// A member whose directory is lost has forgotten what it acknowledged, so it can only return as a new one.
 async fn renew(client: &Client, name: &str) -> anyhow::Result<String> {
-    let (api, _ca) = command::token::connect(client).await?;
+    let api = command::token::connect(client).await?;
     let status = status::ask_member(&api, &Clock::real()).await?;
     let known = status.members.iter().find(|member| member.name == name);
     let known = known.with_context(|| format!("there is no member {name:?}"))?;

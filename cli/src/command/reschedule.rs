@@ -110,7 +110,7 @@ pub(crate) fn run(flags: &Reschedule) -> anyhow::Result<()> {
     let request = Request::from_json(&flags.spec()?, schedulers)?;
     command::block_on(async {
         let cluster = Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
-        let (client, _ca) = command::token::connect(&cluster).await?;
+        let client = command::token::connect(&cluster).await?;
         // A closed output must not stop a wave between its evictions.
         let mut printed = Ok(());
         let mut report = |progress: Progress<'_>| {

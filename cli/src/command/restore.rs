@@ -64,7 +64,7 @@ pub(crate) fn run(flags: &Restore) -> anyhow::Result<()> {
     let time = moment(&flags.to_time, env.clock.wall())?;
     command::block_on(async {
         let connection = commands::Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
-        let (kube, _ca_hash) = command::token::connect(&connection).await?;
+        let kube = command::token::connect(&connection).await?;
         let namespace = flags.namespace.clone().unwrap_or_else(|| kube.default_namespace().to_owned());
         let client = Client::new(kube, env).repeating();
         let kinds = Kinds::discover(&client).await?;

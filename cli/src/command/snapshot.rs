@@ -90,7 +90,7 @@ pub(super) async fn save_to(file: &Path, client: &kube::Client) -> anyhow::Resul
 
 async fn from_cluster(flags: &Save, landing: Landing) -> anyhow::Result<Landing> {
     let client = Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
-    download(&command::token::connect(&client).await?.0, landing).await
+    download(&command::token::connect(&client).await?, landing).await
 }
 
 async fn download(client: &kube::Client, mut landing: Landing) -> anyhow::Result<Landing> {

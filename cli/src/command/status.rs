@@ -20,7 +20,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
         let clock = Clock::real();
         let mut footer = "";
         let status = if flags.store.is_empty() {
-            let (client, _ca) = command::token::connect(&flags.client).await?;
+            let client = command::token::connect(&flags.client).await?;
             if !flags.can_lose.is_empty() {
                 fresh::await_heartbeats(&client, &clock).await?;
             }

@@ -101,7 +101,7 @@ pub(crate) fn run(flags: &SupportBundle) -> anyhow::Result<()> {
 async fn ask_cluster(flags: &SupportBundle, env: &Env) -> Vec<Part> {
     let cluster = commands::Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
     let client = match command::token::connect(&cluster).await {
-        Ok((client, _ca)) => Client::new(client, env.clone()).with_timeout(ANSWER_LIMIT),
+        Ok(client) => Client::new(client, env.clone()).with_timeout(ANSWER_LIMIT),
         Err(error) => return vec![("the cluster".to_owned(), Err(error))],
     };
     let mut parts = Vec::new();

@@ -26,7 +26,8 @@ pub(crate) fn run(token: &TokenCommand) -> anyhow::Result<()> {
     command::block_on(async {
         match token {
             TokenCommand::Create { client, ttl_hours } => {
-                let (api, ca_hash) = connect(client).await?;
+                let ca_hash = ca_hash(client)?;
+                let api = connect(client).await?;
                 let lifetime = Duration::from_secs(u64::from(*ttl_hours) * SECONDS_PER_HOUR);
                 let token = create(&api, &Token::generate(&env), &env, lifetime).await?;
                 command::print(&format!("{}\n", token.with_ca_hash(&ca_hash)))?;
@@ -39,8 +40,8 @@ pub(crate) fn run(token: &TokenCommand) -> anyhow::Result<()> {
 }
 
 async fn list(flags: &Client, env: &Env) -> anyhow::Result<()> {
-    let (client, ca_hash) = connect(flags).await?;
-    let api: Api<Secret> = Api::namespaced(client, NAMESPACE);
+    let ca_hash = ca_hash(flags)?;
+    let api: Api<Secret> = Api::namespaced(connect(flags).await?, NAMESPACE);
     let wanted = ListParams::default().fields(&format!("type={}", bootstrap_token::SECRET_TYPE));
     let secrets = api.list(&wanted).await.map_err(command::said).context("the tokens cannot be listed")?;
     let rows: Vec<[String; 6]> =
@@ -103,8 +104,7 @@ fn rest(until: jiff::Timestamp, now: jiff::Timestamp) -> String {
 
 async fn delete(flags: &Client, tokens: &[String]) -> anyhow::Result<()> {
     let ids = tokens.iter().map(|token| id(token)).collect::<anyhow::Result<Vec<_>>>()?;
-    let (client, _ca_hash) = connect(flags).await?;
-    let api: Api<Secret> = Api::namespaced(client, NAMESPACE);
+    let api: Api<Secret> = Api::namespaced(connect(flags).await?, NAMESPACE);
     for id in ids {
         let name = format!("{}{id}", bootstrap_token::SECRET_PREFIX);
         let deleted = api.delete(&name, &DeleteParams::default()).await;
@@ -140,15 +140,26 @@ pub(crate) async fn create(
     Ok(token.clone())
 }
 
-/// A client from a kubeconfig, and the digest of the authority that it trusts.
+/// A client from a kubeconfig.
 #[expect(clippy::unused_async, reason = "the client spawns a task, so it must be built inside the runtime")]
-pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, String)> {
-    let files = &kubeconfig::select(flags.kubeconfig.as_deref())?.files;
-    let config = configure(flags.kubeconfig.as_deref())?;
-    let authorities = config.root_cert.clone().unwrap_or_default();
-    let first = authorities.first().with_context(|| format!("{files}: no certificate authority"))?;
-    let ca_hash = pki::digest(first);
-    Ok((kube::Client::try_from(config)?, ca_hash))
+pub(crate) async fn connect(flags: &Client) -> anyhow::Result<kube::Client> {
+    Ok(kube::Client::try_from(configure(flags.kubeconfig.as_deref())?)?)
+}
+
+/// The kubeconfig's CAs, of which there is at least one. A token carries them to a machine that has no kubeconfig.
+pub(crate) fn trusted_cas(flag: Option<&Path>) -> anyhow::Result<Vec<Vec<u8>>> {
+    let selection = kubeconfig::select(flag)?;
+    selection.config()?.root_cert.filter(|all| !all.is_empty()).with_context(|| {
+        format!(
+            "{}: no certificate authority, which a token must name; use a --kubeconfig that has one",
+            selection.files
+        )
+    })
+}
+
+/// The digest by which a token names the cluster's CA.
+pub(crate) fn ca_hash(flags: &Client) -> anyhow::Result<String> {
+    Ok(pki::digest(&trusted_cas(flags.kubeconfig.as_deref())?[0]))
 }
 
 /// The settings of a client. `flag` is the value of `--kubeconfig`.

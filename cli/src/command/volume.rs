@@ -127,7 +127,7 @@ pub(crate) fn run(command: &Volume) -> anyhow::Result<()> {
 
 /// Also returns the namespace of the kubeconfig's context.
 async fn connect(kubeconfig: Option<PathBuf>) -> anyhow::Result<(Client, String)> {
-    let (kube, _ca_hash) = command::token::connect(&commands::Client { kubeconfig, output: Output::Text }).await?;
+    let kube = command::token::connect(&commands::Client { kubeconfig, output: Output::Text }).await?;
     let namespace = kube.default_namespace().to_owned();
     Ok((Client::new(kube, Env::real()).repeating(), namespace))
 }

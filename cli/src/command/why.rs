@@ -39,7 +39,7 @@ pub(crate) fn run(why: &Why) -> anyhow::Result<()> {
     }
     command::block_on(async {
         let cluster = Client { kubeconfig: why.kubeconfig.clone(), output: Output::Text };
-        let (client, _ca) = command::token::connect(&cluster).await?;
+        let client = command::token::connect(&cluster).await?;
         let namespace = why.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
         let (key, env) = ((namespace, name.to_owned()), Env::real());
         let text = if why.nodes {

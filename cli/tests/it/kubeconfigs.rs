@@ -80,6 +80,21 @@ fn a_command_that_writes_names_its_cluster_and_refuses_to_differ_from_kubectl() 
     assert_eq!(said(unprivileged(home.path(), "token list")).lines().count(), 2, "the head and the first token");
 }
 
+#[test]
+fn only_tokens_need_a_ca_in_the_kubeconfig() {
+    let home = tempfile::tempdir().unwrap();
+    let _cluster = up(home.path(), "eu", " --name eu");
+    let file = Kubeconfig::parse(&std::fs::read(home.path().join("eu.kc")).unwrap()).unwrap();
+    let cluster = json!({"server": file.current(Section::Cluster)["server"], "insecure-skip-tls-verify": true});
+    let unverified = Kubeconfig::single(("k", cluster), ("u", file.current(Section::User).clone()));
+    std::fs::write(home.path().join("kc"), unverified.to_yaml()).unwrap();
+
+    assert!(said(within(home.path(), "member list --kubeconfig kc")).contains("eu-1"));
+
+    let refused = refusal(within(home.path(), "token list --kubeconfig kc"));
+    assert_eq!(refused, "kc: no certificate authority, which a token must name; use a --kubeconfig that has one");
+}
+
 /// The names of the clusters, users and contexts.
 fn names(path: &Path) -> String {
     let file = Kubeconfig::parse(&std::fs::read(path).unwrap()).unwrap();

@@ -91,7 +91,7 @@ fn keep_or_set(flags: &Export, existing: &Value, annotations: &mut Value) -> Map
 
 pub(crate) fn run(flags: &Export) -> anyhow::Result<()> {
     command::block_on(async {
-        let rest = api_client(command::token::connect(&flags.client).await?.0, Env::real());
+        let rest = api_client(command::token::connect(&flags.client).await?, Env::real());
         let (namespace, name) = &flags.service;
         let (object, outcome) = if flags.undo {
             let path = EXPORTS.path(namespace, name);

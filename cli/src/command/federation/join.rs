@@ -82,7 +82,7 @@ pub(crate) struct Join {
 impl Hub {
     pub(super) async fn connect(&self) -> anyhow::Result<Client> {
         let flags = commands::Client { kubeconfig: self.kubeconfig.clone(), output: Output::Text };
-        let hub = api_client(command::token::connect(&flags).await?.0, Env::real()).repeating();
+        let hub = api_client(command::token::connect(&flags).await?, Env::real()).repeating();
         let served = hub.get(&format!("/apis/{API_VERSION}")).await.context("cannot reach the hub")?;
         let serves_clusters = served.is_some_and(|served| {
             served["resources"].as_array().into_iter().flatten().any(|resource| resource["name"] == "clusters")

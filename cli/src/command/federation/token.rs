@@ -68,6 +68,7 @@ async fn address(flags: &Token, hub: &Client) -> anyhow::Result<HubAddress> {
         urls.extend(members.filter(|url| *url != own));
         urls.insert(0, own);
     }
-    let authorities = config.root_cert.iter().flatten().map(|der| STANDARD.encode(der)).collect();
+    let authorities = command::token::trusted_cas(flags.hub.kubeconfig.as_deref())?;
+    let authorities = authorities.iter().map(|der| STANDARD.encode(der)).collect();
     Ok(HubAddress { urls, authorities, server_name: config.tls_server_name, id: cluster::read_identity(hub).await? })
 }

@@ -27,7 +27,8 @@ const SECRETS_PATH: &str = "/api/v1/namespaces/kube-system/secrets";
 
 /// `ID.SECRET.HASH.INVITATION`: a node's token, and a part that no Secret holds.
 pub(super) async fn create(flags: &Client, env: &Env) -> anyhow::Result<String> {
-    let (api, ca_hash) = command::token::connect(flags).await?;
+    let ca_hash = command::token::ca_hash(flags)?;
+    let api = command::token::connect(flags).await?;
     let invitation = format!("{:016x}{:016x}", env.random.u64(), env.random.u64());
     let invite = json!(Change::Invite { digest: pki::digest(invitation.as_bytes()) });
 
