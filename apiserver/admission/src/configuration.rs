@@ -2,7 +2,8 @@
 //!
 //! Their parsers live with the components that read them, above this crate, so the server is given them as
 //! [`Validator`]s. Only what a write changes is validated: an invalid value that is already stored blocks neither other
-//! edits of its object nor its deletion.
+//! edits of its object nor its deletion. A workload's templates are validated with the workload, and not again when its
+//! controller copies them, so a stored workload keeps getting its pods and claims.
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::{Object, StringMap};
@@ -16,6 +17,28 @@ use crate::AdmissionRequest;
 
 /// Every key of Quorate's own annotations and labels contains it.
 const DOMAIN: &str = "quorate.io/";
+
+/// The workloads by group and plural, each with the path of its pod template.
+const WORKLOADS: [(&str, &str, &str); 7] = [
+    ("", "replicationcontrollers", "spec.template"),
+    ("apps", "daemonsets", "spec.template"),
+    ("apps", "deployments", "spec.template"),
+    ("apps", "replicasets", "spec.template"),
+    ("apps", "statefulsets", "spec.template"),
+    ("batch", "cronjobs", "spec.jobTemplate.spec.template"),
+    ("batch", "jobs", "spec.template"),
+];
+/// The accounts in `kube-system` that create objects from the templates of those workloads.
+const WORKLOAD_CONTROLLERS: [&str; 8] = [
+    "cronjob-controller",
+    "daemon-set-controller",
+    "deployment-controller",
+    "ephemeral-volume-controller",
+    "job-controller",
+    "replicaset-controller",
+    "replication-controller",
+    "statefulset-controller",
+];
 
 /// Is given a key and its value, and accepts the keys that it does not know.
 type EntryCheck = fn(&str, &str) -> Result<(), String>;
@@ -55,6 +78,16 @@ pub(super) async fn validate(
     let old = request.old;
     let changes = |pointer: &str| old.is_none_or(|old| old.get(pointer) != new.get(pointer));
 
+    if let Some(("kube-system", account)) = request.identity.service_account_name()
+        && WORKLOAD_CONTROLLERS.contains(&account)
+    {
+        return Ok(());
+    }
+
+    if let Some((.., path)) = WORKLOADS.iter().find(|(group, plural, _)| request.row.is(group, plural)) {
+        check_templates(path, new, old, &settings.validators, errors);
+    }
+
     for Validator { resource, check } in &settings.validators {
         if resource.is_some_and(|(group, plural)| !request.row.is(group, plural)) {
             continue;
@@ -82,6 +115,30 @@ pub(super) async fn validate(
         }
     }
     Ok(())
+}
+
+/// Applies the checks of pods and claims to a workload's templates for them.
+fn check_templates(
+    pod_template: &str,
+    new: &Object,
+    old: Option<&Object>,
+    validators: &[Validator],
+    errors: &mut Vec<FieldError>,
+) {
+    let claims = new.get("/spec/volumeClaimTemplates").and_then(Value::as_array).map_or(0, Vec::len);
+    let claims = (0..claims).map(|index| ("persistentvolumeclaims", format!("spec.volumeClaimTemplates[{index}]")));
+
+    for (plural, template) in std::iter::once(("pods", pod_template.to_owned())).chain(claims) {
+        let field = format!("{template}.metadata.annotations");
+        let pointer = format!("/{field}").replace(['.', '['], "/").replace(']', "");
+
+        for validator in validators.iter().filter(|validator| validator.resource == Some(("", plural))) {
+            if let Check::Annotations(check) = validator.check {
+                let before = old.map(|old| StringMap::new(old.get(&pointer)));
+                check_entries(&field, StringMap::new(new.get(&pointer)), before, check, errors);
+            }
+        }
+    }
 }
 
 fn check_entries(
