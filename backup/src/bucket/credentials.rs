@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::keys::read_private;
 
 const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+/// The session token's former name, which some login tools still write, and which the AWS CLI prefers.
+const SECURITY_TOKEN: &str = "AWS_SECURITY_TOKEN";
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -81,19 +83,22 @@ fn parse(text: &str) -> anyhow::Result<Credentials> {
 }
 
 fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<Credentials> {
-    let [key_id, secret_key, token] = NAMES.map(|name| {
+    let checked = |name: &str| {
         let value = value_of(name).filter(|value| !value.is_empty());
         // Two of them go into headers.
         let is_plain = value.iter().flat_map(|value| value.chars()).all(|c| c.is_ascii_graphic());
         ensure!(is_plain, "{name} has a space or a character that is not ASCII");
         Ok(value)
-    });
+    };
+    let [key_id, secret_key, token] = NAMES.map(checked);
+    let token = checked(SECURITY_TOKEN)?.or(token?);
+
     // Quotes are part of a value, and no key ID has one.
     let key_id = key_id?;
     ensure!(!key_id.as_ref().is_some_and(|id| id.starts_with(['"', '\''])), "{} is in quotes; remove them", NAMES[0]);
 
     let required = |value: Option<String>, name| value.with_context(|| format!("{name} is not set"));
-    Ok(Credentials { key_id: required(key_id, NAMES[0])?, secret_key: required(secret_key?, NAMES[1])?, token: token? })
+    Ok(Credentials { key_id: required(key_id, NAMES[0])?, secret_key: required(secret_key?, NAMES[1])?, token })
 }
 
 #[cfg(test)]
@@ -122,6 +127,7 @@ mod tests {
     fn values_are_those_of_the_aws_cli() {
         for (text, expected) in [
             ("[default]\naws_access_key_id = a\naws_secret_access_key = made'up'", "a made'up' None"),
+            ("[default]\naws_access_key_id = a\naws_secret_access_key = b\naws_security_token = c", "a b Some(\"c\")"),
             ("[default]\naws_access_key_id: a\naws_secret_access_key: b#;=:", "a b#;=: None"),
             ("[default] ; mine\n  aws_access_key_id = a\n  aws_secret_access_key = b\n[other]\nregion: eu", "a b None"),
             (
