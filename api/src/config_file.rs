@@ -3,6 +3,7 @@
 mod reader;
 mod tree;
 
+use std::borrow::Cow;
 use std::fmt::Display;
 
 use serde_json::Value;
@@ -52,6 +53,12 @@ pub fn document(text: &str) -> Result<Value, String> {
 pub fn tree(text: &str) -> Result<Option<Node>, Error> {
     let reader = Reader::read(without_bom(text))?;
     reader.failure.map_or(Ok(reader.root), Err)
+}
+
+/// The text of a file in UTF-8, or in the UTF-16 that PowerShell writes, without its byte order mark.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    let (text, _encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed { Err("the text is not UTF-8; save the file as UTF-8".to_owned()) } else { Ok(text) }
 }
 
 pub fn without_bom(text: &str) -> &str {

@@ -6,7 +6,6 @@ use std::fmt;
 
 use serde_json::{Map, Value, json};
 
-pub use self::load::decode;
 use crate::codec::{DecodeError, FieldValidation, yaml};
 
 /// One of the three lists of named entries.
@@ -48,7 +47,7 @@ impl From<Value> for Kubeconfig {
 impl Kubeconfig {
     /// From YAML or JSON.
     pub fn parse(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let text = decode(bytes);
+        let text = crate::config_file::decode(bytes);
         let bytes = text.as_deref().map_or(bytes, str::as_bytes);
         Ok(yaml::decode(bytes, None, FieldValidation::Ignore)?.value.into())
     }

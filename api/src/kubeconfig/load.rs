@@ -3,24 +3,18 @@
 //! kube's own loader decodes every entry into types that are stricter than client-go's, so an unused context without a
 //! cluster fails the whole list. Here only the entries in use reach those types.
 
-use std::borrow::Cow;
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Kubeconfig, Section, problem};
+use crate::config_file::decode;
 
 const SECTIONS: [Section; 3] = [Section::Cluster, Section::Context, Section::User];
 /// The fields of an entry that name a file.
 const FILES: [&str; 4] =
     ["/cluster/certificate-authority", "/user/client-certificate", "/user/client-key", "/user/tokenFile"];
-
-/// The text of a file in UTF-8, or in the UTF-16 that PowerShell writes.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    let (text, _encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
-    if is_malformed { Err("the text is not UTF-8; save the file as UTF-8".to_owned()) } else { Ok(text) }
-}
 
 impl Kubeconfig {
     /// From the content of the file at the absolute `path`. The files that it names become absolute too.

@@ -5,7 +5,8 @@ use std::path::Path;
 use anyhow::{anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quorate_api::kubeconfig::{Kubeconfig, Section, decode, problem};
+use quorate_api::config_file::decode;
+use quorate_api::kubeconfig::{Kubeconfig, Section, problem};
 
 /// UTF-8, or the UTF-16 that PowerShell writes and kubectl reads.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {

@@ -1,6 +1,7 @@
 //! From the bytes of a file to its objects.
 
 use quorate_api::codec::{FieldValidation, yaml};
+use quorate_api::config_file::decode;
 use quorate_reflector::client::text;
 use serde_json::Value;
 
@@ -31,19 +32,6 @@ fn without_quotes(document_line: usize, why: &str) -> String {
          --dry-run=client` on it shows why",
         line.unwrap_or_default()
     )
-}
-
-/// UTF-8, or the UTF-16 that PowerShell writes.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
-    };
-    let decoded = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    };
-    decoded.ok_or_else(|| "it is not UTF-8; save it in that encoding".to_owned())
 }
 
 /// Each document with its first line. YAML forbids these markers at the start of any other line.
