@@ -3,10 +3,11 @@
 //! kube's own loader decodes every entry into types that are stricter than client-go's, so an unused context without a
 //! cluster fails the whole list. Here only the entries in use reach those types.
 
+use std::io;
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{Kubeconfig, Section, problem};
 use crate::config_file::decode;
@@ -76,12 +77,29 @@ impl Kubeconfig {
         Ok(kept)
     }
 
-    /// The result of [`Self::minify`] as a client library's type.
-    pub fn typed<T: DeserializeOwned>(&self) -> Result<T, String> {
-        serde_json::from_value(self.clone().into_json()).map_err(|_quoting| {
+    /// The result of [`Self::minify`] as a client library's type. `read` returns the text of the file at a path.
+    pub fn typed<T: DeserializeOwned>(&self, read: impl FnOnce(String) -> io::Result<String>) -> Result<T, String> {
+        let mut file = self.clone().into_json();
+        if let Some(user) = file.pointer_mut("/users/0/user").and_then(Value::as_object_mut)
+            && let Some(Value::String(path)) = user.get("tokenFile")
+            && let Ok(text) = read(path.clone())
+        {
+            prefer_token_file(user, &text);
+        }
+
+        serde_json::from_value(file).map_err(|_quoting| {
             "a field of the context, its cluster or its user has the wrong type; `kubectl config view` names it"
                 .to_owned()
         })
+    }
+}
+
+/// client-go trims the file's `text`, and prefers it to `token`. kube does neither, but it rereads a file that it can use.
+fn prefer_token_file(user: &mut Map<String, Value>, text: &str) {
+    match text.trim() {
+        "" => {}
+        token if token == text => drop(user.remove("token")),
+        token => drop(user.insert("token".to_owned(), token.into())),
     }
 }
 
@@ -93,6 +111,13 @@ fn normalize(value: &mut Value) {
     for (name, field) in fields {
         match field {
             Value::String(data) if name.ends_with("-data") => data.retain(|digit| !matches!(digit, '\r' | '\n')),
+            Value::Array(extensions) if name == "extensions" => extensions.retain(|own| !own["extension"].is_null()),
+            // kube skips a variable without a value, which would leave the inherited one in force.
+            Value::Array(variables) if name == "env" => {
+                for variable in variables.iter_mut().filter(|own| own.is_object() && own["value"].is_null()) {
+                    variable["value"] = "".into();
+                }
+            }
             other => normalize(other),
         }
     }
@@ -139,6 +164,31 @@ mod tests {
             *file.current(Section::User),
             json!({"client-key-data": "LS0tLS1C", "auth-provider": {"name": "gcp"}})
         );
+    }
+
+    #[test]
+    fn empty_variables_and_extensions_fit_the_types_of_kube() {
+        let rest = "clusters: [{name: k, cluster: {server: 'https://m1', extensions: [{name: x, extension: null}]}}]\n\
+                    users: [{name: u, user: {exec: {env: [{name: A, value: null}, {name: B}]}}}]";
+        let file = load(&[OWN, rest]).unwrap();
+
+        assert_eq!(file.current(Section::Cluster)["extensions"], json!([]));
+        assert_eq!(
+            file.current(Section::User)["exec"]["env"],
+            json!([{"name": "A", "value": ""}, {"name": "B", "value": ""}])
+        );
+    }
+
+    #[test]
+    fn a_token_file_is_trimmed_and_preferred() {
+        let rest = "clusters: [{name: k, cluster: {server: m1}}]\nusers: [{name: u, user: {tokenFile: t, token: old}}]";
+        let file = load(&[OWN, rest]).unwrap();
+        let inline_token = |text: &str| {
+            let typed: Value = file.typed(|_path| Ok(text.to_owned())).unwrap();
+            typed["users"][0]["user"]["token"].clone()
+        };
+
+        assert_eq!(["new\n", "new", "\n"].map(inline_token), [json!("new"), Value::Null, json!("old")]);
     }
 
     #[test]

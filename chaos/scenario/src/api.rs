@@ -66,7 +66,7 @@ pub(crate) fn config(kubeconfig: &Path, context: Option<&str>, handle: &Handle) 
         if let Some(context) = context {
             file.use_context(context);
         }
-        file.minify()?.typed()
+        file.minify()?.typed(std::fs::read_to_string)
     });
     let file = file.map_err(anyhow::Error::msg).with_context(unusable)?;
 

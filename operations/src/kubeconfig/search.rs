@@ -102,7 +102,8 @@ impl Selection {
 
     /// The settings of a client.
     pub fn config(&self) -> anyhow::Result<kube::Config> {
-        let file = self.kubeconfig.typed::<kube::config::Kubeconfig>().map_err(anyhow::Error::msg);
+        let file =
+            self.kubeconfig.typed::<kube::config::Kubeconfig>(std::fs::read_to_string).map_err(anyhow::Error::msg);
         file.and_then(|file| Ok(kube::Config::try_from(file)?)).with_context(|| hint(&self.files))
     }
 }
