@@ -51,11 +51,15 @@ impl Files {
         }
     }
 
-    /// `context`, else the current one.
+    /// `context`, else the current one. A context that the data directory's file lacks is looked up in kubectl's.
     pub fn select(self, context: Option<&str>) -> anyhow::Result<Selection> {
         let mut merged = self.merge()?;
         if let Some(context) = context {
             let known: Vec<&str> = merged.entries(Section::Context).map(|(name, _)| name).collect();
+            if let Some(kubectls) = self.kubectls.as_deref().filter(|_| !known.contains(&context)) {
+                return Self::one(kubectls).select(Some(context));
+            }
+
             ensure!(known.contains(&context), "{self} has no context {context:?}; use one of: {}", known.join(", "));
             merged.use_context(context);
         }
@@ -139,7 +143,7 @@ mod tests {
     use quorate_env::Env;
 
     use super::*;
-    use crate::kubeconfig::{USER, render};
+    use crate::kubeconfig::{USER, names, render};
 
     #[test]
     fn a_write_goes_where_kubectl_would_or_is_refused() {
@@ -165,6 +169,12 @@ mod tests {
             "kubectl uses the cluster https://m1 (~/.kube/config), but this machine's data directory has another, \
              https://m1 (~/kubeconfig); nothing was changed. Choose one with --kubeconfig"
         );
+
+        let staging = names::rename(&issue("staging", "m2"), &[names::cluster_entry(Some("staging"))]).unwrap();
+        std::fs::write(home.path().join(".kube/config"), staging).unwrap();
+        let named = Files::by_default(home.path(), Some(home.path())).select_as_kubectl(Some("staging")).unwrap();
+        assert_eq!(named.cluster()["server"], "https://m2");
+
         assert_eq!(beside("a: b: c"), "~/.kube/config: name the cluster's kubeconfig with --kubeconfig");
     }
 
