@@ -465,7 +465,10 @@ fn closeness(key: &str, image: &str) -> Option<usize> {
     let key = key.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = key.split_once('/').unwrap_or((key, ""));
     // Versions of the registry's protocol, as docker writes them.
-    let path = path.strip_prefix("v1/").or_else(|| path.strip_prefix("v2/")).unwrap_or(path);
+    let path = match path.split_once('/').unwrap_or((path, "")) {
+        ("v1" | "v2", rest) => rest,
+        _ => path,
+    };
     let registry = registry_of(image);
     let name = image.strip_prefix(registry).unwrap_or(image).trim_start_matches('/');
     let is_default = DEFAULT_REGISTRY.contains(&registry) && DEFAULT_REGISTRY.contains(&host);
@@ -581,6 +584,7 @@ mod tests {
             ("r.example/a/b", "r.example/a/b:1", true),
             ("r.example/a/b", "r.example/a/b@sha256:abc", true),
             ("https://r.example/v2/a/", "r.example/a/b", true),
+            ("https://r.example/v1", "r.example/a/b", true),
             ("r.example/v2ray", "r.example/v2ray/core", true),
             ("r.example/other", "r.example/a/b", false),
             ("r*.example:5000", "registry.example:5000/a", true),
