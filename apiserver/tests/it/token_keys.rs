@@ -203,3 +203,43 @@ async fn a_key_that_flags_replaced_stays_retired_and_the_directory_can_take_over
         assert_eq!(cluster.codes(&old).await, [401; 3]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_member_to_drop_a_stolen_key_is_ready() {
+    let mut cluster = Cluster::new().await;
+    let stolen = cluster.token(0).await;
+
+    cluster.rotate(&ALL_STEPS);
+    cluster.restart(0, "pki", ServiceAccounts::default()).await;
+    assert_eq!(cluster.ready(), [true; 3]);
+    assert_eq!(cluster.codes(&stolen).await, [401, 200, 200]);
+
+    cluster.restart(1, "pki", ServiceAccounts::default()).await;
+    assert_eq!(cluster.ready(), [true, true, false]);
+    assert_eq!(cluster.codes(&stolen).await, [401; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_of_a_flag_is_retired_by_its_successor_but_not_by_a_forgotten_flag() {
+    let mut cluster = Cluster::new().await;
+    let [first, second] = ["first", "second"].map(|name| {
+        Pki::create(&cluster.path(name), &cluster.env).unwrap();
+        Some(cluster.path(name).join("sa.key"))
+    });
+    let signing =
+        |key: &Option<PathBuf>| ServiceAccounts { signing_key_file: key.clone(), ..ServiceAccounts::default() };
+
+    for key in [&first, &None, &first] {
+        for member in 0..3 {
+            cluster.restart(member, "pki", signing(key)).await;
+        }
+    }
+    let token = cluster.token(0).await;
+    assert_eq!((cluster.ready(), cluster.codes(&token).await), (vec![true; 3], vec![200; 3]));
+
+    cluster.restart(0, "pki", signing(&second)).await;
+    assert_eq!(cluster.ready(), [true; 3]);
+    cluster.restart(1, "pki", signing(&second)).await;
+    cluster.restart(2, "pki", signing(&first)).await;
+    assert_eq!((cluster.ready(), cluster.codes(&token).await), (vec![true, true, false], vec![401; 3]));
+}

@@ -35,7 +35,7 @@ impl ServiceAccountTokens {
         storage: &Storage,
         kit: &Kit,
     ) -> Result<Self, AccessError> {
-        let keys = Arc::new(TokenKeys::open(pki, settings)?);
+        let keys = Arc::new(TokenKeys::open(pki, settings, storage.store().status().name)?);
         kit.scope.spawn_until_cancelled("token-keys", Arc::clone(&keys).follow(storage.clone(), kit.env.clone()));
         Ok(Self { keys, issuers: settings.issuers() })
     }

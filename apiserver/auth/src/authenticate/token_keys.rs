@@ -28,7 +28,10 @@ const OUTDATED: &str = "its token key is retired or outdated; restart it with th
 
 #[derive(Debug)]
 pub struct TokenKeys {
+    member: String,
     signing: SigningKey,
+    /// The signing key is a flag's or a rotation's. The directory's first key may only sign because a flag was forgotten.
+    is_chosen: bool,
     /// By this member's files alone.
     trusted: Vec<PublicKey>,
     /// The ids of the PKI directory's keys that are not trusted any more.
@@ -38,7 +41,7 @@ pub struct TokenKeys {
 }
 
 impl TokenKeys {
-    pub(super) fn open(pki: &Pki, settings: &ServiceAccounts) -> Result<Self, AccessError> {
+    pub(super) fn open(pki: &Pki, settings: &ServiceAccounts, member: String) -> Result<Self, AccessError> {
         let read = |path: &Path| files::read(path).map_err(|why| AccessError::in_file(path, why));
         let of_pki = pki.token_keys();
 
@@ -66,7 +69,9 @@ impl TokenKeys {
         if !trusted.iter().any(|key| key.id == of_pki.signing.id()) {
             dropped.insert(of_pki.signing.id().to_owned());
         }
-        Ok(Self { signing, trusted, dropped, record: ArcSwapOption::empty() })
+
+        let is_chosen = settings.signing_key_file.is_some() || of_pki.is_rotated();
+        Ok(Self { member, signing, is_chosen, trusted, dropped, record: ArcSwapOption::empty() })
     }
 
     /// Fails if the key is retired, since no member would accept its tokens.
@@ -97,13 +102,35 @@ impl TokenKeys {
         self.dropped.contains(id) || self.record.load().as_ref().is_some_and(|record| record.retired.contains(id))
     }
 
-    /// Whether the majority would refuse this member's tokens, or this member theirs.
-    fn is_outdated(&self) -> bool {
-        let record = self.record.load_full();
-        let of_majority = record.as_ref().and_then(|record| record.signing.as_ref());
-        let lacks = |id: &String| !self.trusted.iter().any(|key| key.id == *id);
+    fn trusts(&self, id: &str) -> bool {
+        self.trusted.iter().any(|key| key.id == id)
+    }
 
-        self.is_retired(self.signing.id()) || of_majority.is_some_and(lacks)
+    /// Whether this member signs with a retired key, or has never had the majority's. One that has dropped the majority's
+    /// key is the first of a rolling restart, and must become ready for that to go on.
+    fn is_outdated(&self) -> bool {
+        let lacks_majority_key = self.record.load().as_ref().is_some_and(|record| {
+            record.signing.as_ref().is_some_and(|id| !self.trusts(id) && !self.declaration(record).dropped.contains(id))
+        });
+
+        self.is_retired(self.signing.id()) || lacks_majority_key
+    }
+
+    /// No file lists the keys that flags used to name, so the member's earlier declaration has to tell which it has dropped.
+    fn declaration(&self, record: &Record) -> Declaration {
+        let signing = self.signing.id().to_owned();
+        let mut signed = record.of(&self.member).map(|earlier| earlier.signed.clone()).unwrap_or_default();
+        if !signed.contains(&signing) {
+            signed.push(signing.clone());
+        }
+
+        // Going back to an earlier key drops no later one, so a restart with old flags or files can be undone.
+        let mut dropped = self.dropped.clone();
+        if self.is_chosen && !record.retired.contains(&signing) {
+            let replaced = signed.iter().take_while(|id| **id != signing);
+            dropped.extend(replaced.filter(|id| !self.trusts(id)).cloned());
+        }
+        Declaration { signing, signed, dropped }
     }
 
     /// Runs until it is dropped.
@@ -128,11 +155,11 @@ impl TokenKeys {
 
         // A cluster that has only ever had one key stores nothing.
         let is_needed = stored.exists() || self.trusted.len() > 1 || !self.dropped.is_empty();
-        let own = Declaration { signing: self.signing.id().to_owned(), dropped: self.dropped.clone() };
-        let declared = stored.record.with(&status.name, &own, &members.collect());
+        let own = self.declaration(&stored.record);
+        let declared = stored.record.with(&self.member, &own, &members.collect());
 
         // Only a change of this member's own entry is written, so that members with different lists of members cannot alternate.
-        let must_write = is_needed && !stored.record.has(&status.name, &own);
+        let must_write = is_needed && stored.record.of(&self.member) != Some(&own);
         if must_write && stored.replace(storage, &declared).await.is_ok() {
             return Ok(());
         }

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Declaration {
     pub(super) signing: String,
+    /// Every key that it has signed with, in the order of their first use.
+    pub(super) signed: Vec<String>,
     pub(super) dropped: BTreeSet<String>,
 }
 
@@ -46,8 +48,8 @@ impl Record {
         Ok(Stored { record: record.unwrap_or_default(), written_at: found.map(|found| found.mod_revision), read_at })
     }
 
-    pub(super) fn has(&self, name: &str, declaration: &Declaration) -> bool {
-        self.members.get(name) == Some(declaration)
+    pub(super) fn of(&self, member: &str) -> Option<&Declaration> {
+        self.members.get(member)
     }
 
     /// The record after a declaration by the member `name`. `members` are all that serve the API, also those that are down.
@@ -104,11 +106,21 @@ mod tests {
 
     fn declare(record: &Record, name: &str, signing: &str, dropped: &[&str], members: &[&str]) -> Record {
         let dropped = dropped.iter().map(|id| (*id).to_owned()).collect();
-        record.with(name, &Declaration { signing: signing.to_owned(), dropped }, &members.iter().copied().collect())
+        let declaration = Declaration { signing: signing.to_owned(), signed: Vec::new(), dropped };
+        record.with(name, &declaration, &members.iter().copied().collect())
     }
 
     fn verdict(record: &Record) -> (Vec<&str>, Option<&str>) {
         (record.retired.iter().map(String::as_str).collect(), record.signing.as_deref())
+    }
+
+    #[test]
+    fn the_stored_form_stays_readable() {
+        let stored = r#"{"retired":["old"],"signing":"new","members":{"a":{"signing":"new","signed":["old","new"],"dropped":["old"]}}}"#;
+        let record: Record = serde_json::from_str(stored).unwrap();
+
+        assert_eq!(verdict(&record), (vec!["old"], Some("new")));
+        assert_eq!(serde_json::to_string(&record).unwrap(), stored);
     }
 
     #[test]
