@@ -58,7 +58,7 @@ pub(crate) fn is_local(flag: &str) -> bool {
     LOCAL.contains(&flag)
 }
 
-fn kind(flag: &Arg) -> Option<Kind> {
+fn kind(flag: &Arg, reloads_encryption: bool) -> Option<Kind> {
     let names_file = flag.get_value_names().is_some_and(|names| names.iter().any(|name| name == "FILE"));
 
     Some(match flag.get_long().filter(|name| !is_local(name))? {
@@ -73,7 +73,8 @@ fn kind(flag: &Arg) -> Option<Kind> {
         "authentication-config" => Kind::ReloadedFile(Format::Yaml),
         "authorization-config" => Kind::ReloadedFile(Format::Authorization),
         "client-ca-file" | "requestheader-client-ca-file" => Kind::ReloadedFile(Format::Plain),
-        "encryption-provider-config" => Kind::ReloadedFile(Format::Encryption),
+        "encryption-provider-config" if reloads_encryption => Kind::ReloadedFile(Format::Encryption),
+        "encryption-provider-config" => Kind::File(Format::Encryption),
         _ if names_file => Kind::File(Format::Plain),
         _ => Kind::Value,
     })
@@ -82,8 +83,9 @@ fn kind(flag: &Arg) -> Option<Kind> {
 /// The shared flags of `server`, the definition of `quorate server`, with their values in `matches`. Those may be of
 /// `quorate up`, whose other flags are its node's.
 pub(crate) fn shared(server: &Command, matches: &ArgMatches) -> Vec<Flag> {
+    let reloads_encryption = matches.get_flag("encryption_provider_config_automatic_reload");
     let read = |flag: &Arg| {
-        let (name, kind, id) = (flag.get_long()?, kind(flag)?, flag.get_id().as_str());
+        let (name, kind, id) = (flag.get_long()?, kind(flag, reloads_encryption)?, flag.get_id().as_str());
         let values: Vec<&OsStr> = matches.try_get_raw(id).ok()?.into_iter().flatten().collect();
 
         let is_given = !values.is_empty() && matches.value_source(id) == Some(ValueSource::CommandLine);

@@ -61,7 +61,7 @@ fn every_flag_of_a_member_is_shared_or_declared_local() {
 fn no_path_is_shared_as_text() {
     for flag in server().get_arguments() {
         let is_path = flag.get_value_parser().type_id() == TypeId::of::<PathBuf>();
-        assert!(!is_path || kind(flag) != Some(Kind::Value), "{:?} needs a kind for its path", flag.get_long());
+        assert!(!is_path || kind(flag, false) != Some(Kind::Value), "{:?} needs a kind for its path", flag.get_long());
     }
 }
 
@@ -79,4 +79,15 @@ fn defaults_are_compared_and_only_given_values_travel() {
     assert_eq!([of("hub"), of("zone-failover")], [Some(("true", "true".to_owned())), Some(("false", String::new()))]);
     assert_eq!(of("audit-log-path").unwrap().1, "-");
     assert_eq!(of("audit-policy-file").unwrap().1, std::path::absolute("policy").unwrap().to_str().unwrap());
+}
+
+#[test]
+fn an_edit_of_the_encryption_configuration_counts_only_if_it_is_reloaded() {
+    let kind_with = |more: &str| {
+        let all = flags(&format!("server --encryption-provider-config file{more}"));
+        all.iter().find(|flag| flag.name == "encryption-provider-config").unwrap().kind
+    };
+
+    assert_eq!(kind_with(""), Kind::File(Format::Encryption));
+    assert_eq!(kind_with(" --encryption-provider-config-automatic-reload"), Kind::ReloadedFile(Format::Encryption));
 }
