@@ -203,6 +203,9 @@ def replace(old: Member, new: Member, through: Member, client: Client, forgets_p
             through.await_vote(new)
             assert [new.ask("POST", PODS, FORBIDDEN_POD)[0], new.ask("GET", "/readyz")[0]] == [503, 500]
         until("the others know", lambda: "withholds its API" in str(through.status()["warnings"]))
+        if old is through:
+            refusal = attempt(PROGRAM, "member", "remove", old.name, old.kubeconfig).stderr
+            assert "no ready member would be left" in refusal, refusal
 
     new.start(config)
     new.await_ready(host="localhost")
@@ -249,7 +252,7 @@ def play(founders: str, successors: str) -> None:
 
     for name in successors:
         members.append(Member(name))
-        replace(members[0], members[-1], members[-2], client, forgets_policy=name == "e")
+        replace(members[0], members[-1], members[-2], client, forgets_policy=name in "be")
         members.pop(0)
 
     own = until("a report", lambda: members[0].status()["own"])
