@@ -33,6 +33,8 @@ pub struct Config {
     pub initial_members: BTreeMap<String, String>,
     /// The group of `initial_members` exists, and awaits this member: it never founds one.
     pub joins: bool,
+    /// A member that has no vote yet gets none before [`crate::Store::accept_vote`].
+    pub defers_vote: bool,
     /// Votes and keeps the log, but serves nobody, and leads only until another member can.
     pub witness: bool,
     /// So many members may learn without being meant to vote.
@@ -72,6 +74,7 @@ impl Config {
             client_urls: Vec::new(),
             initial_members: BTreeMap::new(),
             joins: false,
+            defers_vote: false,
             witness: false,
             max_learners: MAX_LEARNERS,
             replace_dead_after: None,

@@ -393,6 +393,7 @@ impl Opening {
             fenced: false,
             client_urls: config.client_urls.clone(),
             witness: config.witness,
+            defers_vote: config.defers_vote,
             ..proto::Member::default()
         }
     }

@@ -315,6 +315,11 @@ impl Store {
         self.change_member(Change::Promote(id)).await
     }
 
+    /// Ends [`crate::Config::defers_vote`]. Call it once the process has started: a new voter that exits can cost the quorum.
+    pub fn accept_vote(&self) {
+        self.0.members.update_own(|own| own.defers_vote = false);
+    }
+
     /// Reach a member elsewhere from now on.
     pub async fn move_member(&self, id: MemberId, address: &str) -> Result<(), MemberError> {
         self.change_member(Change::Update(UpdateMember { id, address: address.to_owned() })).await

@@ -196,6 +196,10 @@ def replace(old: Member, new: Member, through: Member, client: Client, forgets_p
     config = new.join(through)
     client.endpoints.append(new)
     if forgets_policy:
+        new.start(config, "--authorization-config=" + write("invalid.yaml", "authorizers: ["))
+        new.await_log("invalid.yaml", times=1)
+        assert through.ask("GET", ACCOUNT)[0] == 200
+
         lax = write("lax.yaml", {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration"})
         for starts in [1, 2]:
             new.start(config, f"--admission-control-config-file={lax}")

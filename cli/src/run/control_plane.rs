@@ -268,6 +268,7 @@ impl ControlPlane {
         virtual_ip.map_or(Ok(()), |own| own.follow(&store, env, &api))?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
         let leader = leader_parts::start(flags, &server, &pki, metrics, hub, volume_backups)?;
+        store.accept_vote();
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
         let unready_for = flags.shutdown_delay_duration;
         Ok(Self {
@@ -586,6 +587,7 @@ pub(crate) fn store_config(
         client_urls: if membership.witness { Vec::new() } else { flags.etcd.advertised() },
         initial_members: membership.initial_members.clone(),
         joins: membership.joins,
+        defers_vote: !membership.witness,
         witness: membership.witness,
         max_learners: MAX_LEARNERS,
         replace_dead_after: membership.replace_dead_after,

@@ -142,8 +142,9 @@ impl Group {
             .into_iter()
             .map(|status| {
                 let matched = replication.get(&status.id).copied().flatten().map(|log_id| log_id.index);
-                let heard = self.members.get(status.id).map(|met| met.at);
-                (status.id, Seen { status, matched, heard })
+                let met = self.members.get(status.id);
+                let defers_vote = met.as_ref().is_some_and(|met| met.member.defers_vote);
+                (status.id, Seen { status, matched, heard: met.map(|met| met.at), defers_vote })
             })
             .collect();
         let is_gone = |id: &MemberId| !members.contains_key(id);

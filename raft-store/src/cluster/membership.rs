@@ -72,6 +72,8 @@ pub(crate) struct Seen {
     /// Where its log agrees with the leader's.
     pub(crate) matched: Option<u64>,
     pub(crate) heard: Option<Instant>,
+    /// Its process may still fail to start.
+    pub(crate) defers_vote: bool,
 }
 
 /// What a decision depends on.
@@ -156,7 +158,7 @@ impl View {
 
     fn has_caught_up(&self, seen: &Seen) -> bool {
         let follows = seen.matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= self.last_index);
-        follows && seen.status.joined && seen.status.alive
+        follows && seen.status.joined && seen.status.alive && !seen.defers_vote
     }
 
     fn check_address(&self, id: MemberId, address: &str) -> Result<(), MemberError> {

@@ -346,3 +346,18 @@ async fn the_first_member_of_a_grown_cluster_bootstraps_no_second_one() {
     all_have(&group, "precious").await;
     group.close().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_gets_no_vote_until_its_process_has_started() {
+    let mut group = Group::configured(&["a"], |config| config.defers_vote = true).await;
+    can_change(&group).await;
+    group.stores["a"].add_member("b", &Group::address("b"), false).await.unwrap();
+
+    group.join("b").await;
+    quorate_env::Clock::real().sleep(Duration::from_secs(5)).await;
+    assert_eq!(member(&group.stores["a"], "b").unwrap().role, Role::Joining);
+
+    group.stores["b"].accept_vote();
+    votes(&group, "b").await;
+    group.close().await;
+}

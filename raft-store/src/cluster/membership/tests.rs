@@ -20,7 +20,7 @@ fn seen(id: MemberId, role: Role) -> Seen {
         role,
         ..MemberStatus::default()
     };
-    Seen { status, matched: Some(LAST), heard: None }
+    Seen { status, matched: Some(LAST), heard: None, defers_vote: false }
 }
 
 fn group(members: Vec<Seen>) -> View {
