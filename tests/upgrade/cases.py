@@ -195,6 +195,36 @@ def rolling_upgrade():
         member.process.kill()
 
 
+def token_key_under_a_hold():
+    """The release knows no retired keys, so none is retired while it can still be put back."""
+    member = Member(0, 1).start(OLD).await_ready()
+    fill()
+    token = run("kubectl", "create", "token", "default").strip()
+    run(OLD, "upgrade", "--hold")
+    run(NEW, "pki", "create", "--dir=other")
+
+    def restart(binary, *flags):
+        member.stop()
+        member.flags = [*member.flags[:3], *flags]
+        member.start(binary)
+
+    def is_accepted():
+        review = json.dumps({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}})
+        return attempt("kubectl", "create", "-f-", "-ojsonpath={.status.authenticated}", stdin=review).stdout == "true"
+
+    replaced = "--service-account-signing-key-file=other/sa.key"
+    for binary, flags, accepted in ((NEW, [replaced], False), (NEW, [], True), (OLD, [], True), (NEW, [replaced], False)):
+        restart(binary, *flags)
+        member.await_ready()
+        assert is_accepted() == accepted
+
+    run(NEW, "upgrade", "--finish")
+    until("the feature level of this version", lambda: feature_level() == int(NEW_LEVEL))
+    member.stop()
+    refused = attempt(OLD, "server", *member.identity, *member.flags, timeout=DEADLINE)
+    assert f"feature level {NEW_LEVEL}" in refused.stderr, refused.stderr
+
+
 def three_old_members():
     members = [Member(number, 3).start(OLD) for number in range(3)]
     for member in members:
@@ -326,7 +356,7 @@ CASES = {
     "a snapshot and its log archive": snapshot_and_archive,
 }
 if "feature level: 9" in run(OLD, "version"):
-    CASES["three members under writes"] = rolling_upgrade
+    CASES |= {"three members under writes": rolling_upgrade, "a token key under a hold": token_key_under_a_hold}
 else:
     CASES |= {"the refusal beside its members": refusal_beside_older_members, "three members, one of them dead": all_stopped_and_one_dead}
 # That release had neither persistent volumes nor federation.

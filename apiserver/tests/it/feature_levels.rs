@@ -3,19 +3,24 @@
 //! `tests/golden/level-7` is what [`write`] leaves: the mark of a federation hub, the anchors and version counters of the
 //! binding guards, and a PodGroup. `tests/golden/level-8` is a cluster that was bootstrapped with
 //! [`ipv6_only`], and has one Node. `tests/golden/level-8-ranges` has an added pod range, and `level-8-waiting` a Node that
-//! waits for one. Left out are RocksDB's own logs and option files, and files without content.
+//! waits for one. `level-10` has a store that has retired a token key, and the files of the keys before and after.
+//! Left out are RocksDB's own logs and option files, and files without content.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_apiserver::founding;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::rotate::{Step, rotate_token_key};
 use quorate_apiserver_registry::pod_cidr;
 use quorate_apiserver_registry::settings::PodFamilies;
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_server::server::Server;
 use quorate_apiserver_services::Services;
+use quorate_apiserver_storage::key;
 use quorate_env::{Env, Scope};
-use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
+use quorate_raft_store::{Config as StoreConfig, Consistency, FEATURE_LEVEL, Store};
 use serde_json::json;
 
 use crate::binding_guards::{avoiding, bind, pod};
@@ -168,4 +173,62 @@ async fn a_node_that_waits_for_a_range_is_stored_and_opens() {
     let waiting = pod_cidr::waiting::nodes(world.server.storage());
     assert_eq!(Env::real().clock.timeout(Duration::from_mins(1), waiting).await.unwrap().unwrap(), ["n1"]);
     world.server.storage().store().clone().close().await;
+}
+
+fn copy_token_keys(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for name in ["sa.key", "sa.pub", "sa.retired.pub"].into_iter().filter(|name| from.join(name).exists()) {
+        std::fs::write(to.join(name), std::fs::read(from.join(name)).unwrap()).unwrap();
+    }
+}
+
+async fn start_with_pki(home: &Path) -> World {
+    let config = configured(|config| config.pki = Some(Arc::new(Pki::open(&home.join("pki"), &Env::real()).unwrap())));
+    start(config, &home.join("store"), &Scope::root("test")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retired_token_key_is_stored() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let (pki, kept) = (home.path().join("pki"), home.path().join("kept"));
+    Pki::create(&pki, &env).unwrap();
+    copy_token_keys(&pki, &kept.join("old"));
+    for step in [Step::Trust, Step::Sign, Step::Retire] {
+        rotate_token_key(&pki, step, &env).unwrap();
+    }
+    copy_token_keys(&pki, &kept.join("rotated"));
+
+    let world = start_with_pki(home.path()).await;
+    let store = world.server.storage().store().clone();
+    let recorded = async {
+        while store.get(key::internal("pki", "token-keys"), Consistency::Linearizable).await.unwrap().0.is_none() {
+            env.clock.sleep(Duration::from_millis(20)).await;
+        }
+    };
+    env.clock.timeout(Duration::from_mins(1), recorded).await.unwrap();
+    store.close().await;
+    copy(&home.path().join("store"), &kept.join("store"));
+
+    expect_retired(&kept).await;
+    if let Some(place) = std::env::var_os(KEEP) {
+        copy(&kept, &Path::new(&place).join("level-10"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_level_10_keeps_its_token_key_retired() {
+    expect_retired(Path::new("tests/golden/level-10")).await;
+}
+
+async fn expect_retired(golden: &Path) {
+    for (keys, accepted) in [("old", 0), ("rotated", 1)] {
+        let home = tempfile::tempdir().unwrap();
+        copy(&golden.join("store"), &home.path().join("store"));
+        Pki::create(&home.path().join("pki"), &Env::real()).unwrap();
+        copy_token_keys(&golden.join(keys), &home.path().join("pki"));
+
+        let world = start_with_pki(home.path()).await;
+        world.await_field("/openid/v1/jwks", "/keys", |keys| keys.as_array().unwrap().len() == accepted).await;
+        world.server.storage().store().clone().close().await;
+    }
 }
