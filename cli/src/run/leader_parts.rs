@@ -43,6 +43,8 @@ const RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 /// A follower warms its caches after this, when the elections and the start-up are over.
 const STANDBY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
+type StartPart = Box<dyn FnMut(&Parts, &Fence, &Scope) + Send>;
+
 /// The task that follows leadership and starts and ends the parts.
 pub(crate) struct LeaderParts {
     scope: Scope,
@@ -211,7 +213,7 @@ impl Parts {
     /// Each part restarts alone after a failure: a leader without its scheduler would look alive, and a bug in one part
     /// must not stop the others.
     fn start(&self, fence: &Fence, warm: Option<Warm>, term: &Scope) {
-        let supervise = |name, first: Option<Scope>, mut start: Box<dyn FnMut(&Self, &Fence, &Scope) + Send>| {
+        let supervise = |name, first: Option<Scope>, mut start: StartPart| {
             let (parts, fence, first) = (self.clone(), fence.clone(), first.unwrap_or_else(|| term.part(name)));
             term.supervise_from(first, name, &self.env, Box::new(move |part| start(&parts, &fence, part)));
         };
@@ -231,7 +233,7 @@ impl Parts {
         if self.scheduler.is_some() {
             let (first, mut standby) = standby.unzip();
             let start = move |parts: &Self, fence: &Fence, part: &Scope| {
-                parts.start_scheduler(fence, link.clone(), standby.take(), part)
+                parts.start_scheduler(fence, link.clone(), standby.take(), part);
             };
             supervise("scheduler", first, Box::new(start));
         }
@@ -240,7 +242,7 @@ impl Parts {
             let (first, mut informers) = informers.unzip();
             let autoscaled = autoscaled.clone();
             let start = move |parts: &Self, fence: &Fence, part: &Scope| {
-                parts.start_controllers(fence, autoscaled.clone(), informers.take(), part)
+                parts.start_controllers(fence, autoscaled.clone(), informers.take(), part);
             };
             supervise("controllers", first, Box::new(start));
 
