@@ -41,8 +41,11 @@ fn main() -> ExitCode {
         Some(word) if word == quorate_node::fencing::watchdog::ARGUMENT => {
             return quorate_node::fencing::watchdog::main();
         }
-        Some(word) if word == quorate_node_network::dns::standby::ARGUMENT => {
+        Some(word) if word == quorate_node_network::standby::DNS => {
             return quorate_node_network::dns::standby::main();
+        }
+        Some(word) if word == quorate_node_network::standby::WIREGUARD => {
+            return quorate_node_network::network::wireguard::standby::main();
         }
         Some(word) if word == quorate_backup::scratch::ARGUMENT => return quorate_backup::scratch::main(),
         Some(word) if word == trial::ARGUMENT => return finish(replace::supervise(), &Origins::default()),

@@ -45,7 +45,7 @@ pub struct Config {
     pub addresses: Vec<IpAddr>,
     /// Everything the agent writes lives below this directory.
     pub root_dir: PathBuf,
-    /// The `quorate` binary, which acts as CNI plugin, DNS standby and watchdog.
+    /// The `quorate` binary, which acts as CNI plugin, standby and watchdog.
     pub binary: PathBuf,
     pub registration: RegistrationConfig,
     pub runtime: RuntimeConfig,

@@ -106,7 +106,7 @@ impl Reset {
                     runtime.as_deref().unwrap_or("its own containerd")
                 ),
                 format!("the cgroup {}", footprint.cgroup_root),
-                "the node's nftables tables, iptables rules, routes, tunnel devices, DNS address and DNS standby"
+                "the node's nftables tables, iptables rules, routes, tunnel devices, DNS address and standby processes"
                     .to_owned(),
             ]);
         }

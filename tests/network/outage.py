@@ -162,6 +162,19 @@ def a_forwarding_firewall_is_avoided(cluster: Cluster) -> None:
     apply("NetworkPolicy", "isolated", isolation)
 
 
+def the_tunnel_outlives_its_agent(cluster: Cluster, stop: signal.Signals) -> None:
+    peer = cluster.peer
+    peer.stop(stop)
+    eventually(f"a pod answers after {stop.name} of its agent", lambda: cluster.client.ask(cluster.far.addresses[0], 8080))
+    eventually("it reaches others", lambda: cluster.far.ask(cluster.client.addresses[0], 8080))
+
+    cluster.spawn(peer)
+    # The socket of the kernel's WireGuard has no process.
+    holder = f"pid={peer.process and peer.process.pid}," if "tun type" in peer.run("ip -d link show quorate-wg") else ":51871"
+    eventually("the next agent has the tunnel", lambda: holder in peer.run("ss -Hlunp sport 51871"))
+    cluster.await_endpoints("the pod still serves", "near", "far")
+
+
 def a_new_address_is_followed(cluster: Cluster) -> None:
     peer = cluster.peer
     peer.stop(signal.SIGKILL)
@@ -210,6 +223,8 @@ def main(outside: Host, quorate: str) -> None:
     settings_are_repaired(cluster)
     a_broken_path_is_avoided(cluster)
     a_forwarding_firewall_is_avoided(cluster)
+    the_tunnel_outlives_its_agent(cluster, signal.SIGKILL)
+    the_tunnel_outlives_its_agent(cluster, signal.SIGTERM)
     a_new_address_is_followed(cluster)
     the_agent_restarts_without_the_api(cluster)
 

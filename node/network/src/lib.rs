@@ -17,7 +17,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `instruments`, `outage`, `events`, `plain_service`, `netlink`, `catalog`
+//! 1. `instruments`, `outage`, `events`, `plain_service`, `netlink`, `catalog`, `standby`
 //! 2. `proxy`
 //! 3. `cni`, `dns`, `policy`
 //! 4. `network`
@@ -35,6 +35,7 @@ pub mod plain_service;
 mod policy;
 pub mod preflight;
 pub mod proxy;
+pub mod standby;
 
 /// The port of the node's own HTTPS server, as clients of the Kubernetes API expect it.
 pub const SERVER_PORT: u16 = 10250;

@@ -33,7 +33,7 @@ use self::pods::PodNetwork;
 pub use self::settings::{CniConfig, Removal, Settings, Without};
 use crate::catalog::SharedCatalog;
 pub use crate::catalog::exposure::validate_service_annotation;
-use crate::dns::standby::{self, Standby};
+use crate::dns::standby::Standby;
 use crate::dns::{self, DnsError};
 use crate::events::{Level, Recorder, node_reference};
 use crate::netlink::{NetlinkError, delete_link, index_of, interface_with, set_up};
@@ -43,6 +43,7 @@ use crate::proxy::nft::{self, NftError};
 use crate::proxy::progress::Progress;
 use crate::proxy::ruleset;
 use crate::proxy::source_ranges;
+use crate::standby::{self, Post};
 use crate::{cni, policy};
 
 mod cache;
@@ -170,7 +171,7 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
         dns_address::add(&netlink, address).await?;
     }
     let api = dns::Api { client: client.clone(), events: events.clone(), node: config.node.clone() };
-    start_dns(&config, config.dns_standby.then_some(&dataplane), catalog, api, env, scope).await?;
+    start_dns(&config, config.leaves_standbys.then_some(&dataplane), catalog, api, env, scope).await?;
 
     if config.without.pod_network {
         if policy.is_some() || !config.without.proxy {
@@ -189,6 +190,7 @@ async fn launch(config: Settings, env: &Env, scope: &Scope, client: Client) -> R
             node: config.node.clone(),
             address,
             state_dir: config.state_dir.clone(),
+            standby: config.leaves_standbys.then(|| config.cni.binary.clone()),
             settings: config.encryption,
             mtu: config.mtu,
             faults: config.faults.clone(),
@@ -296,7 +298,7 @@ async fn start_dns(
             Standby { config, binary, directory, catalog, sources }.start(dataplane.progress(), env, scope).await?;
         }
         (Some(dns), None) => drop(dns::listen(&dns, catalog, sources, env, scope).await?),
-        (None, _) => standby::dismiss(&directory).await,
+        (None, _) => Post { directory, name: standby::DNS }.vacate().await,
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use quorate_env::Scope;
-use quorate_node_network::dns::standby;
 use quorate_node_network::network;
+use quorate_node_network::standby;
 
 use super::{DRAIN_LIMIT, Held, Machine, PART_LIMIT, Scopes, cache};
 use crate::config::RuntimeChoice;

@@ -87,7 +87,7 @@ impl Config {
             pod_cidr: network.cluster.pod_cidr,
             service_cidr: network.cluster.service_cidr,
             dns: self.served_dns().map(dns),
-            dns_standby: true,
+            leaves_standbys: true,
             encryption: network.encryption,
             without: network.without,
             state_dir: self.network_dir(),

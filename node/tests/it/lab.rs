@@ -162,7 +162,7 @@ fn node_config(number: u8, address: Ipv4Addr, dir: &Path) -> Settings {
             domain: "cluster.local".into(),
             upstreams: vec!["172.31.0.1:53".parse().unwrap()],
         }),
-        dns_standby: false,
+        leaves_standbys: false,
         encryption: wireguard::Settings::default(),
         without: Without::default(),
         state_dir: dir.join("network"),

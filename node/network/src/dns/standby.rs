@@ -1,14 +1,12 @@
 //! Keeps the pods' DNS while the agent is away.
 //!
-//! The agent saves its catalog to a file, and starts a shell that holds the DNS sockets as its standard output and error and
-//! waits for its input to end. When the agent is gone, the shell becomes [`main`], which answers from that file, so no query
-//! is lost. It serves for as long as the owner file has its process id; the next agent writes another once it knows all names.
+//! The agent saves its catalog to a file, and its [standby](crate::standby) holds the DNS sockets as its standard output and
+//! error, so no query is lost. The next agent starts another standby once it knows all names.
 
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::path::PathBuf;
+use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use quorate_env::durable::{self, Access};
@@ -19,17 +17,13 @@ use super::sockets::Sockets;
 use super::{DnsError, Settings, Sources};
 use crate::catalog::{Catalog, SharedCatalog};
 use crate::proxy::progress::Progress;
+use crate::standby::{self, OWNER_CHECK, Post};
 
-/// The first argument with which the agent's binary is started as the standby.
-pub const ARGUMENT: &str = "dns-standby";
-const OWNER_FILE: &str = "dns-standby";
 /// A cache, not a stored format: a standby that cannot read it only relays.
 const CATALOG_FILE: &str = "dns-catalog.json";
-const OWNER_CHECK: Duration = Duration::from_millis(100);
 /// The catalog is saved at most so often, and takes at most one part in so many of the time.
 const SAVE_EVERY: Duration = Duration::from_millis(500);
 const SAVE_SHARE: u32 = 50;
-const WAIT_THEN_SERVE: &str = r#"read -r _; [ -e "$0" ] && exec "$@""#;
 
 /// The agent's side.
 pub(crate) struct Standby {
@@ -38,11 +32,6 @@ pub(crate) struct Standby {
     pub(crate) directory: PathBuf,
     pub(crate) catalog: SharedCatalog,
     pub(crate) sources: Sources,
-}
-
-/// Makes a standby exit, or never start.
-pub async fn dismiss(directory: &Path) {
-    let _none_there = tokio::fs::remove_file(directory.join(OWNER_FILE)).await;
 }
 
 impl Standby {
@@ -76,11 +65,12 @@ impl Standby {
         Ok(())
     }
 
-    /// The owner file outlives a reboot, and its process does not.
+    fn post(&self) -> Post {
+        Post { directory: self.directory.clone(), name: standby::DNS }
+    }
+
     fn has_predecessor(&self) -> bool {
-        let owner = std::fs::read_to_string(self.directory.join(OWNER_FILE));
-        let command = owner.and_then(|id| std::fs::read(format!("/proc/{id}/cmdline"))).unwrap_or_default();
-        command.split(|byte| *byte == 0).any(|word| word == ARGUMENT.as_bytes())
+        self.post().holder().is_some()
     }
 
     async fn take_over(self, progress: watch::Receiver<Progress>, env: &Env, scope: &Scope) -> Result<(), DnsError> {
@@ -98,16 +88,12 @@ impl Standby {
     }
 
     fn spawn(&self, sockets: &Sockets) -> std::io::Result<tokio::process::Child> {
-        let owner = self.directory.join(OWNER_FILE);
+        let udp = OwnedFd::from(sockets.udp.try_clone()?);
         let tcp = sockets.tcp.as_ref().map(|tcp| tcp.try_clone().map(OwnedFd::from)).transpose()?;
-        let mut shell = Command::new("sh");
-        shell.args(["-c", WAIT_THEN_SERVE]).arg(&owner).arg(&self.binary).arg(ARGUMENT).arg(&self.directory);
-        shell.args([self.config.address.to_string(), self.config.domain.clone()]).env_remove("NOTIFY_SOCKET");
-        shell.stdin(Stdio::piped()).stdout(OwnedFd::from(sockets.udp.try_clone()?));
-        shell.stderr(tcp.map_or_else(Stdio::null, Stdio::from)).process_group(0);
-        let child = tokio::process::Command::from(shell).spawn()?;
-        std::fs::write(owner, child.id().unwrap_or_default().to_string())?;
-        Ok(child)
+        let words = [self.config.address.to_string(), self.config.domain.clone()];
+
+        self.post()
+            .fill(&self.binary, |shell| shell.args(words).stdout(udp).stderr(tcp.map_or_else(Stdio::null, Stdio::from)))
     }
 
     async fn keep_saved(&self, mut progress: watch::Receiver<Progress>, env: &Env) {
@@ -128,15 +114,14 @@ impl Standby {
     }
 }
 
-/// The standby's `main`. Its output streams are sockets, so it reports nothing.
+/// The standby's `main`.
 pub fn main() -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.ok().and_then(|runtime| runtime.block_on(stand_by())).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    standby::main(standby::DNS, stand_by)
 }
 
-async fn stand_by() -> Option<()> {
-    let mut arguments = std::env::args_os().skip(2);
-    let directory = PathBuf::from(arguments.next()?);
+async fn stand_by(post: Post) -> Option<()> {
+    let mut arguments = std::env::args_os().skip(3);
+    let directory = &post.directory;
     let address: IpAddr = arguments.next()?.to_str()?.parse().ok()?;
     let config = Settings { address, domain: arguments.next()?.into_string().ok()?, upstreams: Vec::new() };
     let tcp = std::net::TcpListener::from(std::io::stderr().as_fd().try_clone_to_owned().ok()?);
@@ -150,12 +135,11 @@ async fn stand_by() -> Option<()> {
     let catalog = SharedCatalog::new(saved.unwrap_or_default().into());
     let sources = Sources { state_dir: Some(directory.clone()), api: None };
     super::serve(&config, sockets, catalog, sources, &env, &scope).await.ok()?;
-    while std::fs::read_to_string(directory.join(OWNER_FILE)).is_ok_and(|owner| owner == std::process::id().to_string())
-    {
+    while post.is_own() {
         env.clock.sleep(OWNER_CHECK).await;
     }
 
-    if directory.join(OWNER_FILE).exists() {
+    if post.owner_file().exists() {
         // Closing the socket would lose its queue. Once it is connected, new queries go to the agent's socket alone.
         udp.connect(udp.local_addr().ok()?).ok()?;
         env.clock.sleep(super::server::DRAIN).await;

@@ -22,8 +22,8 @@ pub struct Settings {
     pub service_cidr: IpNet,
     /// The node serves DNS if this is present.
     pub dns: Option<dns::Settings>,
-    /// A process is left that serves DNS after the scope has ended.
-    pub dns_standby: bool,
+    /// Processes are left that serve DNS, and WireGuard in user space, after the scope has ended.
+    pub leaves_standbys: bool,
     pub encryption: wireguard::Settings,
     pub without: Without,
     /// Allocations and keys are kept here.

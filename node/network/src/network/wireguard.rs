@@ -36,6 +36,7 @@ pub(super) mod plan;
 pub(crate) mod record;
 mod report;
 mod sessions;
+pub mod standby;
 mod udp;
 mod userspace;
 
@@ -68,6 +69,8 @@ pub(super) struct Parts {
     /// The node's main address.
     pub(super) address: Ipv4Addr,
     pub(super) state_dir: PathBuf,
+    /// The binary that runs as the [`standby`].
+    pub(super) standby: Option<PathBuf>,
     pub(super) settings: Settings,
     /// Of the network between nodes, if it is configured.
     pub(super) mtu: Option<u32>,

@@ -14,6 +14,7 @@ use super::device::{Device, DeviceError};
 use super::key::{PrivateKey, PublicKey};
 use super::keyring::{self, Keyring};
 use super::plan::{Peer, Plan};
+use super::standby::Standby;
 use super::{DEVICE, Parts, Plans, link, networks};
 use crate::netlink;
 use crate::network::faults::Subject;
@@ -54,14 +55,19 @@ pub(super) async fn run(
     env: Env,
 ) {
     let mut state = State::default();
+    let mut standby = Standby::new(parts.state_dir.clone(), parts.standby.clone());
     let mut is_removed = false;
     loop {
         let plan = plans.borrow_and_update().clone();
         let mut is_idle = true;
         state.is_key_taken |= is_key_taken.swap(false, Ordering::Relaxed);
         if let Some(plan) = plan.as_ref().filter(|plan| plan.is_active() || !is_removed) {
-            let outcome =
-                if plan.is_active() { state.pass(plan, &parts, &env).await } else { state.remove(&parts).await };
+            let outcome = if plan.is_active() {
+                state.pass(plan, &mut standby, &parts, &env).await
+            } else {
+                standby.dismiss(&env.clock).await;
+                state.remove(&parts).await
+            };
             is_removed = !plan.is_active() && outcome.is_ok();
             is_idle = is_removed;
             let status = state.status(outcome.err());
@@ -89,7 +95,7 @@ async fn changed(plans: &mut Plans) {
 }
 
 impl State {
-    async fn pass(&mut self, plan: &Plan, parts: &Parts, env: &Env) -> Result<(), DeviceError> {
+    async fn pass(&mut self, plan: &Plan, standby: &mut Standby, parts: &Parts, env: &Env) -> Result<(), DeviceError> {
         self.networks = networks::of(&routes::main_table(&parts.netlink).await?, plan.local_pods);
         // A full disk delays a rotation, but must not cut off new peers.
         let rotated = self.rotate(plan, parts, env).await.map_err(DeviceError::Keys);
@@ -105,12 +111,16 @@ impl State {
             Some(device) => device,
             None => {
                 (self.configured, self.link) = (None, None);
+                standby.dismiss(&env.clock).await;
                 Device::open(&parts.netlink, &env.random).await?
             }
         });
         let wanted = (key, plan.peers.clone());
         if self.configured.take().as_ref() != Some(&wanted) {
             device.configure(&wanted.0, &wanted.1).await?;
+            if !device.is_in_kernel() {
+                standby.follow(&wanted.1, &env.clock).await;
+            }
         }
         self.configured = Some(wanted);
         self.link =

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The current key and the next one.
 const MAX_KEYS: usize = 2;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct PublicKey(pub(super) [u8; 32]);
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
+use serde::{Deserialize, Serialize};
 
 use super::key::{self, PublicKey};
 use super::record::{Record, Remote};
@@ -14,7 +15,7 @@ use crate::network::vxlan;
 /// Shorter than the 30 s after which many NAT routers forget an idle UDP flow.
 const KEEPALIVE_SECONDS: u16 = 25;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Peer {
     /// `NODE`, or `CLUSTER/NODE` in another cluster.
     pub(super) name: String,

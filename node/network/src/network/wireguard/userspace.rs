@@ -1,8 +1,8 @@
 //! WireGuard over a TUN device: one thread for each direction and one for the timers, around [`Sessions`].
 //!
 //! They are threads, not tasks, so that traffic and the agent's work do not delay each other. The device takes and gives
-//! TCP segments of up to 64 KiB, so most system calls carry dozens of packets. It is persistent: while the agent is away,
-//! its routes stay and its packets are dropped.
+//! TCP segments of up to 64 KiB, so most system calls carry dozens of packets. It is persistent, so its routes stay while it
+//! passes between the agent and its standby.
 
 use std::io::{ErrorKind, PipeReader, PipeWriter};
 use std::os::fd::{AsFd, BorrowedFd};
