@@ -21,6 +21,8 @@ use quorate_env::{Backoff, Env};
 use crate::access::{AccessError, ServiceAccounts};
 use record::{Declaration, Record};
 
+/// A member of an earlier level would accept a retired key again.
+const RECORD_LEVEL: u32 = 10;
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 const OUTDATED: &str = "its token key is retired or outdated; restart it with the other members' PKI directory and \
@@ -160,7 +162,7 @@ impl TokenKeys {
 
         // Only a change of this member's own entry is written, so that members with different lists of members cannot alternate.
         let must_write = is_needed && stored.record.of(&self.member) != Some(&own);
-        if must_write && stored.replace(storage, &declared).await.is_ok() {
+        if must_write && status.feature_level >= RECORD_LEVEL && stored.replace(storage, &declared).await.is_ok() {
             return Ok(());
         }
 
