@@ -130,13 +130,6 @@ impl Known {
         })
     }
 
-    /// Whether it takes a list by being given once for each item, in which a comma is then an ordinary character.
-    fn is_repeated(&self, name: &str) -> bool {
-        self.find(name).is_some_and(|arg| {
-            matches!(arg.get_action(), clap::ArgAction::Append) && arg.get_value_delimiter().is_none()
-        })
-    }
-
     /// A switch stands without a value, or not at all.
     fn flag(&self, name: &str, text: &str) -> Option<String> {
         let arg = self.find(name)?;
@@ -206,8 +199,10 @@ fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<(V
         if value.as_array().is_some_and(Vec::is_empty) {
             continue;
         }
-        let items =
-            value.as_array().filter(|_| known.is_repeated(key)).map_or(std::slice::from_ref(value), Vec::as_slice);
+        let items = value
+            .as_array()
+            .filter(|_| known.find(key).is_some_and(yaml_file::is_repeated))
+            .map_or(std::slice::from_ref(value), Vec::as_slice);
         for item in items {
             let text = yaml_file::scalar_text(item)
                 .ok_or_else(|| refuse(format!("{key}: expected a value or a list of values")))?;

@@ -78,6 +78,11 @@ pub(crate) fn scalar_text(value: &Value) -> Option<String> {
     }
 }
 
+/// Whether a flag takes a list by being given once for each item, in which a comma is then an ordinary character.
+pub(crate) fn is_repeated(flag: &clap::Arg) -> bool {
+    matches!(flag.get_action(), clap::ArgAction::Append) && flag.get_value_delimiter().is_none()
+}
+
 /// YAML 1.1's and Go's spellings of true and false.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {

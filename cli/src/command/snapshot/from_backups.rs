@@ -13,6 +13,7 @@ use quorate_backup::{Keys, Listed, Prepared, ScratchDir, Setup};
 use quorate_env::Env;
 use quorate_operations::rehearsal;
 use quorate_raft_store::backup::{self, BackupError};
+use serde_json::Value;
 
 use super::clusters;
 use super::source::Source;
@@ -20,6 +21,7 @@ use crate::command;
 use crate::flags::backup::continuous::recovery_keys;
 use crate::flags::backup::{self as backup_flags, Restore};
 use crate::flags::commands::Server;
+use crate::flags::yaml_file::is_repeated;
 use crate::run::backups::KEY_FILES;
 
 const CONFIG: &str = "restored.yaml";
@@ -263,8 +265,13 @@ fn place_member(values: &mut BTreeMap<String, String>, setup: &Setup, wanted: &b
 
 fn config(values: &BTreeMap<String, String>, old: &BTreeMap<String, String>) -> anyhow::Result<String> {
     let mut text = "# The flags of the cluster that was backed up.\n".to_owned();
+    let server = Server::augment_args(clap::Command::new("server"));
     for (flag, value) in values {
-        writeln!(text, "{flag}: {}", serde_json::to_string(value)?)?;
+        // A backup joins the values of every flag by commas.
+        let is_list = server.get_arguments().any(|known| known.get_long() == Some(flag) && is_repeated(known));
+        let value =
+            if is_list && value.contains(',') { value.split(',').collect() } else { Value::from(value.as_str()) };
+        writeln!(text, "{flag}: {value}")?;
     }
     text.push_str("\n# The member that took the snapshot had these. Set those that this machine needs.\n");
     for (flag, value) in old {
@@ -297,6 +304,12 @@ mod tests {
 
     fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
         entries.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
+    }
+
+    #[test]
+    fn a_repeated_flag_returns_as_a_list() {
+        let text = config(&map(&[("service-account-issuer", "a,b"), ("zone", "c,d")]), &map(&[])).unwrap();
+        assert!(text.contains("service-account-issuer: [\"a\",\"b\"]\nzone: \"c,d\"\n"), "{text}");
     }
 
     #[test]
