@@ -143,6 +143,12 @@ async fn budgets_and_capacity_decide_what_can_be_lost_and_a_bundle_has_no_secret
     create("/api/v1/namespaces/default/pods", bare).await;
     place
         .await_output("status --can-lose n-0", "Pod default/web would have no pod left; --allow-downtime accepts that");
+    let pinned = json!({
+        "metadata": {"annotations": {"simulated.quorate.io/run-seconds": "forever"}},
+        "spec": {"nodeName": "n-0", "restartPolicy": "Never", "containers": [{"name": "c", "image": "web"}]},
+    });
+    create("/apis/batch/v1/namespaces/default/jobs", json!({"template": pinned})).await;
+    place.await_output("status --can-lose n-0", "Job default/web would have no pod left");
     place.await_output("status --can-lose n-0 --allow-downtime", "yes: the cluster can lose n-0");
     create("/apis/policy/v1/namespaces/default/poddisruptionbudgets", json!({"minAvailable": 3, "selector": selector}))
         .await;

@@ -18,9 +18,10 @@ use crate::schedule::{Decision, schedule};
 use crate::view::View;
 
 /// The controllers whose pod template can name a node.
-static TEMPLATES: [Resource; 3] = [
+static TEMPLATES: [Resource; 4] = [
     Resource::new("apps/v1", "replicasets", "ReplicaSet"),
     Resource::new("apps/v1", "statefulsets", "StatefulSet"),
+    Resource::new("batch/v1", "jobs", "Job"),
     Resource::new("v1", "replicationcontrollers", "ReplicationController"),
 ];
 
