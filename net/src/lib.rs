@@ -1,4 +1,4 @@
-//! What servers and clients share below their protocols: accepting connections, owning hyper's tasks, and TLS settings.
+//! What servers and clients share below their protocols: accepting connections, owning hyper's tasks, TLS settings and HPACK.
 //!
 //! Knows nothing of Kubernetes, Raft or routes. Limits, socket options and whom to trust are the caller's decisions.
 //!
@@ -16,6 +16,7 @@
 
 mod accept;
 mod executor;
+pub mod hpack;
 pub mod peer;
 pub mod tls;
 

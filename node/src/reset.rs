@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_env::{Env, Scope, blocking, durable};
+use quorate_net::Acceptor;
 use quorate_node_network::cni::protocol::Response;
 use quorate_node_network::netlink;
 use quorate_node_network::network::{self, cni_server};
@@ -41,6 +42,7 @@ const OWN: [&str; 15] = [
 const VOLUMES: &str = "volumes";
 const CRI_LIMIT: Duration = Duration::from_secs(60);
 const CRI_POLL: Duration = Duration::from_millis(50);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 #[error("{doing}: {source}")]
@@ -167,7 +169,7 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
     let address = footprint.containerd_address.clone().unwrap_or_else(|| containerd::socket(config));
     let removed = async {
         let listener = cni_server::bind(&config.cni_socket()).map_err(failed("the CNI socket"))?;
-        scope.spawn_until_cancelled("cni", approve_calls(listener));
+        scope.spawn_until_cancelled("cni", approve_calls(Acceptor::new(listener, &env.clock, ACCEPT_PAUSE)));
         let runtime = CriRuntime::connect(&address, env.clock.clone(), scope).map_err(failed("containerd"))?;
         // containerd listens before its CRI plugin has read the pods that it has.
         let deadline = env.clock.now() + if is_shared { Duration::ZERO } else { CRI_LIMIT };
@@ -193,9 +195,10 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
 }
 
 /// Answers the CNI plugin in the agent's place: a pod's interface goes with its namespace.
-async fn approve_calls(listener: tokio::net::UnixListener) {
+async fn approve_calls(mut calls: Acceptor<tokio::net::UnixListener>) {
     let answer = serde_json::to_vec(&Response::Done).unwrap_or_default();
-    while let Ok((mut call, _)) = listener.accept().await {
+    loop {
+        let mut call = calls.accept().await;
         if call.read_to_end(&mut Vec::new()).await.is_ok() {
             let _caller_gone = call.write_all(&answer).await;
         }

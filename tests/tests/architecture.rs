@@ -33,10 +33,11 @@ const INDEPENDENT_LAYERS: [(&str, &str); 3] = [
     ("quorate-apiserver-registry", "quorate-apiserver-auth"),
 ];
 /// Beside the layers, these accept connections or build TLS clients.
-const NET_USERS: [&str; 10] = [
+const NET_USERS: [&str; 11] = [
     "quorate-raft-store",
     "quorate-raft-store-server",
     "quorate-backup",
+    "quorate-restic",
     "quorate-node",
     "quorate-node-network",
     "quorate-federation",

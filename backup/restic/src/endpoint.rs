@@ -22,6 +22,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, Env};
+use quorate_net::Acceptor;
 use quorate_reflector::client::Error;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -30,6 +31,7 @@ use crate::protocol::{MAX_OBJECT_BYTES, TRANSFER_TIMEOUT};
 
 pub(crate) const USER: &str = "quorate";
 const MAX_CONNECTIONS: usize = 64;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Long enough for an election or a restart of a member.
 const MAX_OUTAGE: Duration = Duration::from_mins(1);
 /// restic sends nothing while it skips known data, but refreshes its lock every five minutes.
@@ -44,7 +46,6 @@ pub(crate) struct Endpoint<'a> {
     pub(crate) url: String,
     /// Keeps out the machine's other users.
     pub(crate) token: String,
-    listener: TcpListener,
     backend: &'a dyn Backend,
     clock: Clock,
     /// When the current run of failures began, and the latest of them.
@@ -54,18 +55,18 @@ pub(crate) struct Endpoint<'a> {
 }
 
 impl<'a> Endpoint<'a> {
-    pub(crate) async fn bind(backend: &'a dyn Backend, env: &Env) -> std::io::Result<Self> {
+    pub(crate) async fn bind(backend: &'a dyn Backend, env: &Env) -> std::io::Result<(Self, Acceptor<TcpListener>)> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
 
-        Ok(Self {
+        let endpoint = Self {
             url: format!("rest:http://{}/", listener.local_addr()?),
             token: env.random.uuid().to_string(),
-            listener,
             backend,
             clock: env.clock.clone(),
             outage: Mutex::default(),
             progress: watch::Sender::default(),
-        })
+        };
+        Ok((endpoint, Acceptor::new(listener, &env.clock, ACCEPT_PAUSE)))
     }
 
     pub(crate) fn current_failure(&self) -> Option<Error> {
@@ -73,16 +74,13 @@ impl<'a> Endpoint<'a> {
     }
 
     /// Returns once the command cannot succeed.
-    pub(crate) async fn serve(&self) -> Error {
+    pub(crate) async fn serve(&self, mut acceptor: Acceptor<TcpListener>) -> Error {
         let mut connections = FuturesUnordered::new();
         let mut progress = self.progress.subscribe();
 
         loop {
             tokio::select! {
-                accepted = self.listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((stream, _)) => connections.push(self.connection(stream)),
-                    Err(error) => return Error::transport(&error),
-                },
+                (stream, _) = acceptor.accept(), if connections.len() < MAX_CONNECTIONS => connections.push(self.connection(stream)),
                 Some(()) = connections.next() => {}
                 _ = progress.changed() => if let Some(error) = progress.borrow().clone() {
                     return error;

@@ -109,7 +109,7 @@ impl Restic<'_> {
 
     async fn run(&self, command: &mut Command) -> Result<String, ResticError> {
         version(&self.env.clock).await?;
-        let endpoint = Endpoint::bind(self.backend, self.env).await?;
+        let (endpoint, acceptor) = Endpoint::bind(self.backend, self.env).await?;
 
         let mut child = command
             .args(["--quiet", "--pack-size=8", "--option=rest.connections=3"])
@@ -128,7 +128,7 @@ impl Restic<'_> {
 
         let (status, output, errors) = tokio::select! {
             exited = futures::future::try_join3(child.wait(), output, errors) => exited?,
-            error = endpoint.serve() => {
+            error = endpoint.serve(acceptor) => {
                 child.kill().await?;
                 return Err(ResticError::Backend(error));
             }

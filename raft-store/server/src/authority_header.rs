@@ -3,12 +3,12 @@
 //! before the library sees it, in the first request of a connection: the later ones refer to the first one's.
 
 use std::io;
-use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use hyper::body::Bytes;
-use prost_reflect::prost::bytes::{Buf, BytesMut};
+use prost_reflect::prost::bytes::BytesMut;
+use quorate_net::hpack::find_authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -101,66 +101,13 @@ fn look(came: &mut BytesMut) -> (Bytes, bool) {
 /// The frame with another authority, if its own is a URL.
 fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
     let (header, block) = frame.split_at(FRAME_HEADER);
-    let Range { start, end } = authority(block)?;
-    let value = &block[start..end];
-    let is_url = URLS.iter().any(|url| value.get(1..).is_some_and(|value| value.starts_with(url)));
-    if !is_url {
+    let (length_at, value) = find_authority(block)?;
+    if !URLS.iter().any(|url| block[value.clone()].starts_with(url)) {
         return None;
     }
-    let block = [&block[..start], REPLACED, &block[end..]].concat();
+    let block = [&block[..length_at], REPLACED, &block[value.end..]].concat();
     let length = u32::try_from(block.len()).ok()?.to_be_bytes();
     Some([&length[1..], &header[3..], &block].concat())
-}
-
-/// Where a block of HPACK has the text of `:authority`, with its length.
-fn authority(block: &[u8]) -> Option<Range<usize>> {
-    let mut rest = block;
-    loop {
-        let first = *rest.first()?;
-        // How many bits of the first byte are the index of a name, and whether a value follows.
-        let (bits, has_value) = match first {
-            0x80.. => (7, false),
-            0x40.. => (6, true),
-            0x20.. => (5, false),
-            _ => (4, true),
-        };
-        let name = number(&mut rest, bits)?;
-        if !has_value {
-            continue;
-        }
-        if name == 0 {
-            text(&mut rest)?;
-        }
-        let start = block.len() - rest.len();
-        text(&mut rest)?;
-        // The first name of HPACK's own table.
-        if name == 1 {
-            return Some(start..block.len() - rest.len());
-        }
-    }
-}
-
-fn text(rest: &mut &[u8]) -> Option<()> {
-    let length = number(rest, 7)?;
-    *rest = rest.get(length..)?;
-    Some(())
-}
-
-/// HPACK's numbers begin in the last bits of a byte, and go on where these are all set.
-fn number(rest: &mut &[u8], bits: u32) -> Option<usize> {
-    let most = (1 << bits) - 1;
-    let mut number = usize::from(rest.try_get_u8().ok()? & most);
-    if number < usize::from(most) {
-        return Some(number);
-    }
-    for shift in [0, 7, 14] {
-        let more = rest.try_get_u8().ok()?;
-        number += usize::from(more & 0x7f) << shift;
-        if more < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Tolerant<T> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::{Clock, Scope};
+use quorate_net::Acceptor;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -78,32 +79,40 @@ impl Relay {
         let relay = self.clone();
 
         self.scope.spawn_until_cancelled("localhost-node-port", async move {
-            stop.run_until_cancelled(relay.keep_listening(target)).await;
+            stop.run_until_cancelled(relay.listen(target)).await;
         });
         guard
     }
 
-    async fn keep_listening(&self, target: SocketAddr) {
+    async fn bind(&self, port: u16) -> TcpListener {
         let mut reported = None;
-        while let Err(error) = self.listen(target).await {
-            if reported.replace(error.kind()) != Some(error.kind()) {
-                tracing::warn!(port = target.port(), %error, "cannot serve a node port on localhost; retrying");
+        loop {
+            match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
+                Ok(listener) => return listener,
+                Err(error) if reported.replace(error.kind()) != Some(error.kind()) => {
+                    tracing::warn!(port, %error, "cannot serve a node port on localhost; retrying");
+                }
+                Err(_) => {}
             }
             self.clock.sleep(RETRY).await;
         }
     }
 
-    async fn listen(&self, target: SocketAddr) -> io::Result<()> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, target.port())).await?;
+    async fn listen(&self, target: SocketAddr) {
+        let port = target.port();
+        let mut acceptor = Acceptor::new(self.bind(port).await, &self.clock, RETRY).on_error(
+            move |error| tracing::warn!(port, %error, "cannot accept a connection to a node port on localhost"),
+        );
 
         loop {
-            let client = listener.accept().await?.0;
-            let permit = self.connections.clone().acquire_owned().await.map_err(io::Error::other)?;
+            // The permit comes second, or each idle port would hold one.
+            let (client, _) = acceptor.accept().await;
+            let Ok(permit) = self.connections.clone().acquire_owned().await else { return };
             let clock = self.clock.clone();
 
             self.scope.spawn_until_cancelled("localhost-connection", async move {
                 if let Err(error) = forward(client, target, &clock).await {
-                    tracing::debug!(port = target.port(), %error, "a connection to a node port on localhost failed");
+                    tracing::debug!(port, %error, "a connection to a node port on localhost failed");
                 }
                 drop(permit);
             });
