@@ -17,7 +17,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `instruments`, `outage`, `events`, `plain_service`, `netlink`, `catalog`, `standby`
+//! 1. `instruments`, `outage`, `events`, `plain_service`, `netlink`, `catalog`, `standby`, `listen`
 //! 2. `proxy`
 //! 3. `cni`, `dns`, `policy`
 //! 4. `network`
@@ -28,6 +28,7 @@ pub mod cni;
 pub mod dns;
 pub mod events;
 pub mod instruments;
+mod listen;
 pub mod netlink;
 pub mod network;
 pub mod outage;

@@ -9,20 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::{Clock, Scope};
-use quorate_net::Acceptor;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::settings::Settings;
 use crate::catalog::{Catalog, Protocol, SharedCatalog};
+use crate::listen;
 use crate::proxy::progress::Progress;
 
 /// Of all ports together; further ones wait.
 const MAX_CONNECTIONS: usize = 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a port could not be bound or a connection could not be accepted.
-const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 struct Relay {
@@ -84,25 +82,9 @@ impl Relay {
         guard
     }
 
-    async fn bind(&self, port: u16) -> TcpListener {
-        let mut reported = None;
-        loop {
-            match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
-                Ok(listener) => return listener,
-                Err(error) if reported.replace(error.kind()) != Some(error.kind()) => {
-                    tracing::warn!(port, %error, "cannot serve a node port on localhost; retrying");
-                }
-                Err(_) => {}
-            }
-            self.clock.sleep(RETRY).await;
-        }
-    }
-
     async fn listen(&self, target: SocketAddr) {
         let port = target.port();
-        let mut acceptor = Acceptor::new(self.bind(port).await, &self.clock, RETRY).on_error(
-            move |error| tracing::warn!(port, %error, "cannot accept a connection to a node port on localhost"),
-        );
+        let mut acceptor = listen::when_free((Ipv4Addr::LOCALHOST, port).into(), "a node port", &self.clock).await;
 
         loop {
             // The permit comes second, or each idle port would hold one.

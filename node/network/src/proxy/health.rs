@@ -16,19 +16,17 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
 use quorate_env::{Clock, Env, Scope};
-use quorate_net::Acceptor;
 use serde_json::json;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::catalog::{Group, ServiceKey};
+use crate::listen;
 
 /// Connections of one port that are served at once; further ones wait in the socket's backlog.
 const MAX_CONNECTIONS: usize = 64;
 /// A connection carries one request and is closed after this at the latest.
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(5);
-/// Pause after a port could not be bound or a connection could not be accepted.
-const RETRY: Duration = Duration::from_secs(1);
 const NODE_HEALTH_PORT: u16 = 10256;
 const PROXY_MODE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 10249);
 
@@ -137,8 +135,7 @@ impl HealthChecks {
 }
 
 async fn serve(address: SocketAddr, respond: Responder, clock: Clock) {
-    let mut acceptor = Acceptor::new(bind(address, &clock).await, &clock, RETRY)
-        .on_error(move |error| tracing::warn!(%address, %error, "cannot accept a health check"));
+    let mut acceptor = listen::when_free(address, "health checks", &clock).await;
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -147,21 +144,6 @@ async fn serve(address: SocketAddr, respond: Responder, clock: Clock) {
             }
             Some(_ended) = connections.next() => {}
         }
-    }
-}
-
-async fn bind(address: SocketAddr, clock: &Clock) -> TcpListener {
-    let mut reported = false;
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(error) if !reported => {
-                reported = true;
-                tracing::warn!(%address, %error, "cannot listen for health checks; retrying until the port is free");
-            }
-            Err(_) => {}
-        }
-        clock.sleep(RETRY).await;
     }
 }
 
