@@ -169,7 +169,9 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
     let address = footprint.containerd_address.clone().unwrap_or_else(|| containerd::socket(config));
     let removed = async {
         let listener = cni_server::bind(&config.cni_socket()).map_err(failed("the CNI socket"))?;
-        scope.spawn_until_cancelled("cni", approve_calls(Acceptor::new(listener, &env.clock, ACCEPT_PAUSE)));
+        let calls = Acceptor::new(listener, &env.clock, ACCEPT_PAUSE)
+            .on_error(|error| tracing::warn!(%error, "cannot accept a call of the CNI plugin"));
+        scope.spawn_until_cancelled("cni", approve_calls(calls));
         let runtime = CriRuntime::connect(&address, env.clock.clone(), scope).map_err(failed("containerd"))?;
         // containerd listens before its CRI plugin has read the pods that it has.
         let deadline = env.clock.now() + if is_shared { Duration::ZERO } else { CRI_LIMIT };

@@ -66,7 +66,12 @@ impl<'a> Endpoint<'a> {
             outage: Mutex::default(),
             progress: watch::Sender::default(),
         };
-        Ok((endpoint, Acceptor::new(listener, &env.clock, ACCEPT_PAUSE)))
+
+        // restic would wait in the backlog, and never learn the cause.
+        let progress = endpoint.progress.clone();
+        let acceptor = Acceptor::new(listener, &env.clock, ACCEPT_PAUSE)
+            .on_error(move |error| drop(progress.send_replace(Some(Error::transport(&error)))));
+        Ok((endpoint, acceptor))
     }
 
     pub(crate) fn current_failure(&self) -> Option<Error> {
