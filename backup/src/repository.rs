@@ -258,8 +258,7 @@ pub(crate) fn choose<'a>(all: &'a [Listed], until: Until, cluster: Option<&str>)
     Ok(chosen)
 }
 
-/// Each restore raises the revisions, so they count a cluster's restores. A new cluster has had none.
+/// A restore raises the revisions beyond all earlier ones. A new cluster has had none.
 fn succeeds(later: &Backup, earlier: &Backup) -> bool {
-    let restores = |backup: &Backup| backup.position.revision.0 / BUMP_REVISION;
-    restores(later) > restores(earlier) && later.bytes >= earlier.bytes / 2
+    later.position.revision.0 > earlier.position.revision.0.max(BUMP_REVISION) && later.bytes >= earlier.bytes / 2
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use quorate_env::{Clock, Random};
-use quorate_raft_store::backup::{self, BUMP_REVISION, BackupError, LogSpan, Observer, Restore, StateDigest, Until};
+use quorate_raft_store::backup::{
+    self, BUMP_REVISION, BackupError, Bump, LogSpan, Observer, Restore, StateDigest, Until,
+};
 use quorate_raft_store::{Disk, SealKey, Sealing};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -92,7 +94,7 @@ impl Job {
             disk: Disk::RocksDb,
             name: MEMBER.to_owned(),
             members: BTreeMap::from([(MEMBER.to_owned(), String::new())]),
-            bump_revision: BUMP_REVISION,
+            bump_revision: Bump::By(BUMP_REVISION),
             replay: None,
         };
         let until = self.query.as_ref().map_or(Until::End, Query::until);

@@ -147,7 +147,7 @@ async fn restored(repository: &Repository, until: Until, keys: &Keys) -> String 
         disk: Disk::Simulated(SimulatedDisk::default()),
         name: "a".to_owned(),
         members: BTreeMap::from([("a".to_owned(), String::new())]),
-        bump_revision: 0,
+        bump_revision: backup::Bump::By(0),
         replay: None,
     };
     let mut found = std::collections::BTreeSet::new();

@@ -8,12 +8,13 @@
 //!
 //! - A file is whole or refused: each message has its checksum, the whole has another, nothing appears under its name before
 //!   it has been read again.
-//! - A restored store is another cluster, later than all that anybody has seen of the old one: every revision has moved on,
+//! - A restored store is another cluster, later than all that anybody has seen of the old one: every revision has moved on (`bump`),
 //!   and what was before is compacted (`tests/it/backup.rs`).
 //! - Backups are ordered by the log, so a wrong clock removes none (`retention`) and misleads no restore (`moment`).
 //! - What fails here is logged, counted, reported to the other members and tried again; the store does not wait for it.
 
 mod archiver;
+mod bump;
 pub(crate) mod digest;
 mod error;
 mod etcd_commands;
@@ -43,6 +44,8 @@ use jiff::Timestamp;
 
 pub use archiver::Archive;
 pub(crate) use archiver::Archiver;
+pub(crate) use bump::raise_to;
+pub use bump::{BUMP_REVISION, Bump};
 pub use digest::StateDigest;
 pub use error::BackupError;
 pub use excerpt::{BackupKey, Excerpt, LogMark, Reach, reach, segment_start};
@@ -51,7 +54,7 @@ pub use landing::Landing;
 pub(crate) use metrics::Metrics;
 pub use replay::{LogSpan, Observer, Replay, Until, Version};
 pub use report::BackupReport;
-pub use restore::{BUMP_REVISION, Restore, Restored, restore, restore_span};
+pub use restore::{Restore, Restored, restore, restore_span};
 pub(crate) use save::{Contents, Source};
 pub use save::{Snapshot, SnapshotPosition};
 pub use schedule::Schedule;

@@ -39,7 +39,7 @@ use crate::cluster::rebuild::{self, Rebuilding};
 use crate::cluster::rollback::{self, Acknowledged};
 use crate::cluster::routes::Routes;
 use crate::config::Config;
-use crate::disk::directory::{self, Identity, Lock};
+use crate::disk::directory::{self, Identity, Lock, RestoreMark};
 use crate::disk::rocks_state::io_error;
 use crate::disk::space_guard::Room;
 use crate::disk::{DiskError, envelope};
@@ -119,7 +119,7 @@ pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts
         return Err(refusal);
     }
     loop {
-        // A member that has just been told its number begins anew under that one.
+        // A member that has just been told its number, or a later revision to be restored at, begins anew with that.
         if let Some(parts) = open_once(config.clone(), env.clone(), &scope).await? {
             return Ok(parts);
         }
@@ -203,7 +203,6 @@ impl Opening {
         let path = self.config.data_dir.clone();
         let identity = directory::identify(&*self.disks.log, &path, &self.config.name, &self.env.random)?;
         rollback::expect_unmarked(&*self.disks.log, &path)?;
-        let restored = directory::restored(&*self.disks.log).map_err(disk_error(&path))?;
         let metrics = Metrics::new();
         let writer = self.start_writer(&metrics)?;
         let number = directory::number(&*self.disks.log).map_err(disk_error(&path))?;
@@ -211,6 +210,7 @@ impl Opening {
         let admission = Admission::load(&*self.disks.log, writer.clone(), id).map_err(disk_error(&path))?;
         let routes = Routes::new(self.links.clone(), id, listed_others(&self.config));
         let fence = self.check_state(&writer, &admission, &routes).await?;
+        let restored = self.raise_revisions(&admission).await?;
         let room = Arc::new(Room::default());
         let (machine, hub, points) = self.open_machine(&metrics, &room, &fence)?;
         let keeper = self.disks.keeper.clone();
@@ -235,7 +235,8 @@ impl Opening {
         let own = proto::Member {
             id,
             fresh: number.is_none() && !admission.is_admitted(),
-            restored,
+            restored: restored.number,
+            restored_at: restored.revision,
             ..self.introduction(&identity, &machine, &admission)
         };
         let members = Members::new(own, reader(None), timing.clone(), clock.clone());
@@ -250,6 +251,7 @@ impl Opening {
         if !matches!(formed, Ok(Formed::Belongs)) {
             let noted = match &formed {
                 Ok(Formed::AwaitedAs(id)) => parts.writer.put_meta(directory::NUMBER, envelope::seal(id)).await,
+                Ok(Formed::RestoredLater(mark)) => parts.writer.run(mark.operations()).await,
                 Ok(Formed::Belongs) | Err(_) => Ok(()),
             };
             parts.close(false).await;
@@ -264,6 +266,20 @@ impl Opening {
             parts.archive(archive, log);
         }
         Ok(Some(parts))
+    }
+
+    /// Brings a restored state that has never served to the revision of its mark, which it may have adopted from a peer.
+    async fn raise_revisions(&self, admission: &Admission) -> Result<RestoreMark, OpenError> {
+        let path = &self.config.data_dir;
+        let mark = RestoreMark::load(&*self.disks.log).map_err(disk_error(path))?;
+        if mark.revision == 0 || !admission.is_new() {
+            return Ok(RestoreMark { revision: 0, ..mark });
+        }
+
+        let state = self.disks.state.clone();
+        let raised = self.disks.pool.run(move || backup::raise_to(&*state, mark.revision)).await;
+        raised.map_err(|_closed| OpenError::Stopped)?.map_err(state_error(path))?;
+        Ok(mark)
     }
 
     fn elections(&self, id: MemberId, log: &LogStore, machine: &StateMachine) -> Arc<Elections> {

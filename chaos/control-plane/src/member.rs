@@ -15,7 +15,7 @@ use quorate_apiserver_services::Services;
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
 use quorate_federation::propagate::inputs::deletion;
-use quorate_raft_store::backup::{self, BUMP_REVISION, Restore, Restored};
+use quorate_raft_store::backup::{self, BUMP_REVISION, Bump, Restore, Restored};
 use quorate_raft_store::{Config, Disk, Network, Sealing, SimulatedDisk, Store, Timers};
 
 use crate::history::HUB;
@@ -200,7 +200,7 @@ impl Member {
             disk: Disk::Simulated(disk.clone()),
             name: self.host.clone(),
             members: self.peers.clone(),
-            bump_revision: BUMP_REVISION,
+            bump_revision: Bump::By(BUMP_REVISION),
             replay: None,
         };
         let restored = backup::restore(&restore, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &self.random)?;

@@ -10,7 +10,7 @@ use clap::Args;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use quorate_apiserver_encryption::{Keyring, Settings};
 use quorate_env::Env;
-use quorate_raft_store::backup::{self, BUMP_REVISION, Survivor};
+use quorate_raft_store::backup::{self, Bump, Survivor};
 use quorate_raft_store::{Config, Disk, SealRule, Sealing};
 
 use crate::command;
@@ -129,7 +129,7 @@ fn replace(survivor: &Survivor, store: &Path, address: &str, sealing: &Sealing, 
         disk: Disk::RocksDb,
         members: BTreeMap::from([(name.clone(), address.to_owned())]),
         name,
-        bump_revision: BUMP_REVISION,
+        bump_revision: Bump::to_time(env.clock.wall()),
         replay: None,
     };
     let made = survivor.recover(&wanted, sealing, &env.random)?;

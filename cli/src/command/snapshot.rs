@@ -16,7 +16,7 @@ use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
 use quorate_env::Env;
 use quorate_operations::migration::{etcd_snapshot, export, import};
 use quorate_operations::rehearsal::{self, Rehearsal};
-use quorate_raft_store::backup::{self, Landing, Summary};
+use quorate_raft_store::backup::{self, Bump, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::{AuthenticateRequest, SnapshotRequest};
@@ -180,7 +180,7 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         disk: Disk::RocksDb,
         name: name.clone(),
         members,
-        bump_revision: flags.bump_revision,
+        bump_revision: flags.bump_revision.map_or_else(|| Bump::to_time(Env::real().clock.wall()), Bump::By),
         replay: flags.replay(),
     };
     if !is_backups && etcd_snapshot::is_one(&flags.file) {

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use quorate_operations::rehearsal::Rehearsal;
 use quorate_raft_store::Revision;
-use quorate_raft_store::backup::{Archive, BUMP_REVISION, Replay, Schedule, Until};
+use quorate_raft_store::backup::{Archive, Replay, Schedule, Until};
 use quorate_raft_store_server::Url;
 
 use self::continuous::{Continuous, S3};
@@ -188,10 +188,9 @@ pub(crate) struct Restore {
     /// The same, in the form of `quorate store`.
     #[arg(long, value_name = "NAME=URL", value_delimiter = ',')]
     pub initial_cluster: Vec<String>,
-    /// Raise all revisions by this much, so that none that a client has seen is reused.
-    #[arg(long, value_name = "COUNT", default_value_t = BUMP_REVISION,
-        value_parser = clap::value_parser!(u64).range(..=MAX_BUMP_REVISION))]
-    pub bump_revision: u64,
+    /// Raise all revisions by exactly this much [default: up to the time in microseconds, so that none is ever reused].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(..=MAX_BUMP_REVISION))]
+    pub bump_revision: Option<u64>,
     /// Accepted for compatibility with etcd: history before the snapshot always counts as compacted.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true",
         action = clap::ArgAction::Set)]
@@ -361,7 +360,7 @@ mod tests {
 
     #[test]
     fn revisions_are_not_bumped_out_of_their_range() {
-        let bumped = |by: u64| restore(&["--bump-revision", &by.to_string()]).map(|flags| flags.bump_revision).ok();
+        let bumped = |by: u64| restore(&["--bump-revision", &by.to_string()]).ok()?.bump_revision;
         assert_eq!([0, MAX_BUMP_REVISION, u64::MAX].map(bumped), [Some(0), Some(MAX_BUMP_REVISION), None]);
     }
 }

@@ -27,6 +27,8 @@ const BATCH_BYTES: usize = 4 << 20;
 pub struct Import<'a> {
     wanted: &'a Restore,
     state: &'a dyn StateDisk,
+    /// What is added to every revision.
+    bump: u64,
     batch: Batch,
     bytes: usize,
     /// Members that imported differently must not form a cluster.
@@ -49,7 +51,8 @@ pub fn import<E: From<BackupError>>(
     fill: &mut dyn FnMut(&mut Import<'_>) -> Result<(), E>,
 ) -> Result<Restored, E> {
     restore::create(wanted, sealing, random, &mut |state| {
-        let mut import = Import { wanted, state, batch: Batch::default(), bytes: 0, hash: Sha256::new() };
+        let bump = wanted.bump_revision.amount(revision.0);
+        let mut import = Import { wanted, state, bump, batch: Batch::default(), bytes: 0, hash: Sha256::new() };
         fill(&mut import)?;
         let scalars = Scalars { revision: revision.0, ..Scalars::default() };
         import.batch.put(Family::Meta, SCALARS_KEY, envelope::seal(&scalars));
@@ -61,7 +64,7 @@ pub fn import<E: From<BackupError>>(
 impl Import<'_> {
     /// A key of the store's own API. `expires_ms` counts from 1970.
     pub fn key(&mut self, kv: KeyValue, expires_ms: Option<u64>) -> Result<(), BackupError> {
-        let bump = self.wanted.bump_revision;
+        let bump = self.bump;
         let (create, modified) = (Revision(kv.create_revision.0 + bump), Revision(kv.mod_revision.0 + bump));
         let expires = expires_ms.unwrap_or(0);
         if expires > 0 {

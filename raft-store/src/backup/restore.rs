@@ -17,6 +17,7 @@ use bytes::Bytes;
 use quorate_env::{Random, durable};
 use sha2::{Digest, Sha256};
 
+use super::bump::{Bump, read, shift_keys, shifted};
 use super::digest::{self, StateDigest};
 use super::error::BackupError;
 use super::file::{CHECKSUM_BYTES, Reader};
@@ -25,10 +26,11 @@ use super::replay::{self, LogSpan, Observer, Replay, Version};
 use super::save;
 use super::sealed::FindKey;
 use crate::cluster::bootstrap::member_id;
+use crate::disk::directory::RestoreMark;
 use crate::disk::log::{LogDisk, RocksLog};
 use crate::disk::record::Current;
 use crate::disk::rocks_state::RocksState;
-use crate::disk::{Batch, Disk, DiskError, Family, StateDisk, View, directory, envelope};
+use crate::disk::{Batch, Disk, DiskError, Family, StateDisk, directory, envelope};
 use crate::model::{Revision, key_after, prefix_end};
 use crate::raft::machine::{self, APPLIED_KEY, Applied};
 use crate::raft::sealed_disks::SealedDisks;
@@ -37,8 +39,6 @@ use crate::state::apply::{Scalars, enrolment_key, registry};
 use crate::state::encryption::Sealing;
 use crate::state::mvcc::{self, SCALARS_KEY};
 
-/// No cluster writes so much between a snapshot and its end.
-pub const BUMP_REVISION: u64 = 1_000_000_000;
 /// Nobody's number: the entry behind which the new log begins was written by no leader.
 const NO_LEADER: u64 = 0;
 
@@ -52,8 +52,7 @@ pub struct Restore {
     pub name: String,
     /// Name → `host:port` of all members, the same on each; this one included.
     pub members: BTreeMap<String, String>,
-    /// How far all revisions move on.
-    pub bump_revision: u64,
+    pub bump_revision: Bump,
     pub replay: Option<Replay>,
 }
 
@@ -80,11 +79,14 @@ pub fn restore(
     let bump = restore.bump_revision;
     create(restore, sealing, random, &mut |state| {
         match &restore.replay {
-            None => load(restore, &mut file, state, Some(bump), find)?,
+            None => {
+                let amount = bump.amount(file.header.revision);
+                load(restore, &mut file, state, Some(amount), find)?;
+            }
             Some(replay) => {
                 load(restore, &mut file, state, None, find)?;
                 replay::run(&replay.span(&file.header)?, &file.header, state, find, None)?;
-                shift_all(state, bump).map_err(BackupError::disk(&restore.data_dir))?;
+                shift_keys(state, bump).map_err(BackupError::disk(&restore.data_dir))?;
             }
         }
         Ok(file.checksum)
@@ -110,7 +112,7 @@ pub fn restore_span(
         }
         replay::run(span, &file.header, state, find, observer.take())?;
         reached = read(state, |view| digest::of(view, &|| false)).map_err(&disk)?;
-        shift_all(state, restore.bump_revision).map_err(&disk)?;
+        shift_keys(state, restore.bump_revision).map_err(&disk)?;
         Ok(file.checksum)
     })?;
     Ok((restored, reached))
@@ -224,7 +226,8 @@ fn finish(restore: &Restore, origin: &[u8], (state, log): Disks<'_>, random: &Ra
     let disk = BackupError::disk(&restore.data_dir);
     let (position, restored) = begin_anew(state, restore).map_err(&disk)?;
     directory::identify(log, &restore.data_dir, &restore.name, random)?;
-    directory::mark_restored(log, mark(origin, position, restored.revision)).map_err(&disk)?;
+    let mark = RestoreMark::new(mark(origin, position, restored.from), restored.revision.0);
+    log.write(&mark.operations()).map_err(&disk)?;
     log::begin_behind(log, position).map_err(&disk)?;
     Ok(restored)
 }
@@ -250,54 +253,10 @@ fn load(
     }
 }
 
-/// The same records in a store whose revisions are all later by `bump`.
-pub(super) fn shifted(family: Family, records: Vec<Record>, bump: u64) -> Result<Batch, DiskError> {
-    let mut batch = Batch::default();
-    for Record { key, value } in records {
-        let value = match family {
-            _ if bump == 0 => value,
-            Family::Current => {
-                let mut record = Current::decode(value)?;
-                record.create.0 += bump;
-                record.modified.0 += bump;
-                record.encode()
-            }
-            // Which put it goes with.
-            Family::Expiry => {
-                let revision = <[u8; 8]>::try_from(&value[..]).map(u64::from_be_bytes);
-                let revision = revision.map_err(|_length| DiskError::Corrupt("a record of family ttl".to_owned()))?;
-                Bytes::copy_from_slice(&(revision + bump).to_be_bytes())
-            }
-            Family::Old | Family::Revisions | Family::Meta | Family::Counters | Family::Dedup => value,
-        };
-        batch.put(family, key, value);
-    }
-    Ok(batch)
-}
-
-fn shift_all(state: &dyn StateDisk, bump: u64) -> Result<(), DiskError> {
-    for family in [Family::Current, Family::Expiry] {
-        let mut from = Bytes::new();
-        loop {
-            let records = read(state, |view| save::block(&mut *view.sweep(family, &from, &[])?))?;
-            let Some(last) = records.last() else { break };
-            from = key_after(&last.key);
-            state.write(&shifted(family, records, bump)?)?;
-        }
-    }
-    Ok(())
-}
-
-fn read<T>(state: &dyn StateDisk, read: impl Fn(&dyn View) -> Result<T, DiskError>) -> Result<T, DiskError> {
-    let mut found = Err(DiskError::Io("the disk gave no view".to_owned()));
-    state.view(&mut |view| found = read(view));
-    found
-}
-
 /// Make another cluster of the state; returns the position in the log that it is then the result of.
 fn begin_anew(state: &dyn StateDisk, restore: &Restore) -> Result<(LogId, Restored), DiskError> {
     let old = read(state, mvcc::scalars)?;
-    let revision = old.revision + restore.bump_revision;
+    let revision = old.revision + restore.bump_revision.amount(old.revision);
     let applied = machine::load_applied(state)?.log_id;
     let (term, index) = applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
     let position = LogId { leader_id: LeaderId { term: term + 1, node_id: NO_LEADER }, index: index + 1 };
@@ -325,14 +284,12 @@ fn membership(members: &BTreeMap<String, String>) -> Result<Membership, DiskErro
     Membership::new(vec![voters], peers).map_err(|error| DiskError::Corrupt(error.to_string()))
 }
 
-/// Members of one group must have been restored alike; this tells whether they were.
+/// Members of one group must have been restored from the same state; this tells whether they were.
 fn mark(checksum: &[u8], position: LogId, revision: Revision) -> u64 {
     let mut hash = Sha256::new();
     hash.update(checksum);
     for number in [position.leader_id.term, position.index, revision.0] {
         hash.update(number.to_be_bytes());
     }
-    let first = hash.finalize().first_chunk::<8>().copied().unwrap_or_default();
-    // 0 stands for a member that was not restored.
-    u64::from_be_bytes(first) | 1
+    u64::from_be_bytes(hash.finalize().first_chunk().copied().unwrap_or_default())
 }

@@ -14,7 +14,7 @@ use quorate_env::Random;
 use super::file::CHECKSUM_BYTES;
 use super::restore::{self, Restore, Restored};
 use super::save::{self, Contents};
-use super::{BackupError, Landing, Summary, etcd_commands, tail};
+use super::{BackupError, Landing, Summary, bump, etcd_commands, tail};
 use crate::cluster::rollback;
 use crate::disk::directory::{self, Lock};
 use crate::disk::log::{LogDisk, RocksLog};
@@ -155,6 +155,7 @@ impl Survivor {
 
     fn copy_state(&self, view: &dyn View, target: &dyn StateDisk, wanted: &Restore) -> Result<(), BackupError> {
         let unreadable = |error| OpenError::of_disk(&self.path, error);
+        let amount = wanted.bump_revision.amount(mvcc::scalars(view).map_err(unreadable)?.revision);
         for (family, from, to) in Contents::All.spans().into_iter().filter(|span| span.0 != Family::Dedup) {
             let mut cursor = view.sweep(family, &from, &to).map_err(unreadable)?;
             loop {
@@ -162,7 +163,7 @@ impl Survivor {
                 if records.is_empty() {
                     break;
                 }
-                let batch = restore::shifted(family, records, wanted.bump_revision).map_err(unreadable)?;
+                let batch = bump::shifted(family, records, amount).map_err(unreadable)?;
                 target.write(&batch).map_err(BackupError::disk(&wanted.data_dir))?;
             }
         }

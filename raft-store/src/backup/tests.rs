@@ -82,7 +82,7 @@ fn restored(
         disk: Disk::Simulated(disk.clone()),
         name: "a".to_owned(),
         members: BTreeMap::from([("a".to_owned(), String::new())]),
-        bump_revision,
+        bump_revision: Bump::By(bump_revision),
         replay,
     };
     let restored = restore(&wanted, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &Random::seeded(7))?;

@@ -17,6 +17,7 @@ use crate::cluster::peer::link::{Failure, Purpose};
 use crate::cluster::peer::proto;
 use crate::cluster::routes::Routes;
 use crate::cluster::{members, older_peer};
+use crate::disk::directory::RestoreMark;
 use crate::disk::rocks_state::io_error;
 use crate::error::OpenError;
 use crate::raft::Peer;
@@ -71,6 +72,8 @@ pub(crate) enum Formed {
     Belongs,
     /// A group awaits this member under this number, under which it has to begin anew.
     AwaitedAs(MemberId),
+    /// Another member was restored from the same state at a later revision, with whose mark this one has to begin anew.
+    RestoredLater(RestoreMark),
 }
 
 impl Forming {
@@ -114,6 +117,10 @@ impl Forming {
             if let Some(id) = self.find_number(&meetings, round)? {
                 return Ok(Formed::AwaitedAs(id));
             }
+            let own = members::restore_mark(&self.group.members.own());
+            if let Some(later) = self.other_restores().into_iter().find(|theirs| theirs.revision > own.revision) {
+                return Ok(Formed::RestoredLater(later));
+            }
             let formed = meetings.iter().any(|meeting| meeting.member.as_ref().is_some_and(|member| member.formed));
             // Where the group exists, its leader brings the log; a second one must not be born beside it.
             let may_found = !formed && !self.joins && meetings.len() + 1 > self.list.len() / 2;
@@ -133,6 +140,17 @@ impl Forming {
             }
         }
         Err(OpenError::Stopped)
+    }
+
+    /// The marks of the members that were restored from this one's state at another revision, the latest first.
+    fn other_restores(&self) -> Vec<RestoreMark> {
+        let own = members::restore_mark(&self.group.members.own());
+        let met = self.routes.others().into_iter().filter_map(|(id, _)| self.group.members.get(id));
+        let mut marks: Vec<RestoreMark> = met.map(|met| members::restore_mark(&met.member)).collect();
+
+        marks.retain(|theirs| theirs.origin() == own.origin() && theirs.number != own.number);
+        marks.sort_by_key(|mark| std::cmp::Reverse(mark.revision));
+        marks
     }
 
     fn stored_level(&self) -> u32 {
@@ -199,7 +217,7 @@ impl Forming {
         let own = self.group.members.own();
         let on_record = || meetings.iter().filter(|meeting| meeting.incarnation == own.incarnation);
         if !on_record().any(|meeting| meeting.committed && meeting.id == own.id) {
-            if self.joins {
+            if self.joins || !self.other_restores().is_empty() {
                 return Ok(false);
             }
             let others: Vec<MemberId> = self.routes.others().into_iter().map(|(id, _)| id).collect();
@@ -214,7 +232,7 @@ impl Forming {
         }
         let admitted = self.admission.admit().await;
         admitted.map_err(|error| OpenError::of_disk(&self.path, io_error(error)))?;
-        self.group.members.update_own(|own| (own.joining, own.fresh) = (false, false));
+        self.group.members.update_own(|own| (own.joining, own.fresh, own.restored_at) = (false, false, 0));
         Ok(true)
     }
 

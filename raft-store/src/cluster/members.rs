@@ -9,6 +9,7 @@ use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
 use crate::cluster::peer::proto;
+use crate::disk::directory::RestoreMark;
 use crate::disk::{DiskError, Family};
 use crate::error::{OpenError, ReadError};
 use crate::raft::timing::Timing;
@@ -139,13 +140,18 @@ fn decode_enrolment(name: &str, record: &[u8]) -> Result<u64, DiskError> {
     number.map_err(|_length| DiskError::Corrupt(format!("the record of member {name}'s directory")))
 }
 
+pub(crate) fn restore_mark(member: &proto::Member) -> RestoreMark {
+    RestoreMark { number: member.restored, revision: member.restored_at }
+}
+
 /// What must not be between two members, judged when they meet.
 pub(crate) fn judge(own: &proto::Member, meeting: &proto::Meeting, path: &std::path::Path) -> Result<(), OpenError> {
     let Some(theirs) = &meeting.member else { return Ok(()) };
     if let Some(difference) = differ(own, theirs) {
         return Err(OpenError::MembersDisagree { peer: theirs.name.clone(), difference });
     }
-    if own.restored != 0 && theirs.restored != 0 && own.restored != theirs.restored {
+    let differs = own.restored != 0 && theirs.restored != 0 && own.restored != theirs.restored;
+    if differs && restore_mark(own).origin() != restore_mark(theirs).origin() {
         return Err(OpenError::RestoredDifferently { peer: theirs.name.clone() });
     }
     if !own.cluster_id.is_empty() && !theirs.cluster_id.is_empty() && own.cluster_id != theirs.cluster_id {

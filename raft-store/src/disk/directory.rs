@@ -27,6 +27,7 @@ const IDENTITY: &str = "identity";
 /// Beside the log: the number of a member that joined a group; a founding member's follows from its name.
 pub(crate) const NUMBER: &str = "number";
 const RESTORED: &str = "restored";
+const RESTORED_AT: &str = "restored-at";
 
 /// Whose data this is.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -149,8 +150,35 @@ pub(crate) fn restored(log: &dyn LogDisk) -> Result<u64, DiskError> {
     log.meta(RESTORED)?.map_or(Ok(0), |sealed| envelope::open(&sealed))
 }
 
-pub(crate) fn mark_restored(log: &dyn LogDisk, mark: u64) -> Result<(), DiskError> {
-    log.write(&[LogOp::Meta { name: RESTORED, value: envelope::seal(&mark) }])
+/// What a restored directory began with. Members form a group only if their marks are equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RestoreMark {
+    /// As [`restored`] returns it.
+    pub(crate) number: u64,
+    /// The revision at which the state begins, which is mixed into `number`; 0 if it can no longer be raised.
+    pub(crate) revision: u64,
+}
+
+impl RestoreMark {
+    pub(crate) fn new(origin: u64, revision: u64) -> Self {
+        // An odd number is never 0, which stands for a directory that was not restored.
+        Self { number: (origin | 1) ^ (revision << 1), revision }
+    }
+
+    pub(crate) fn load(log: &dyn LogDisk) -> Result<Self, DiskError> {
+        let revision = log.meta(RESTORED_AT)?.map_or(Ok(0), |sealed| envelope::open(&sealed))?;
+        Ok(Self { number: restored(log)?, revision })
+    }
+
+    /// Equal for directories that were restored from the same state, at whichever revision.
+    pub(crate) fn origin(self) -> u64 {
+        self.number ^ (self.revision << 1)
+    }
+
+    pub(crate) fn operations(self) -> Vec<LogOp> {
+        let put = |name, number: u64| LogOp::Meta { name, value: envelope::seal(&number) };
+        vec![put(RESTORED, self.number), put(RESTORED_AT, self.revision)]
+    }
 }
 
 /// The bytes of log and state, about: files come and go while this looks.

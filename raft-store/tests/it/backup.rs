@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_env::{Env, Random, Scope};
 use quorate_raft_store::backup::{
-    self, Archive, BUMP_REVISION, BackupError, Landing, Replay, Restore, Restored, Schedule, Summary, Until,
+    self, Archive, BUMP_REVISION, BackupError, Bump, Landing, Replay, Restore, Restored, Schedule, Summary, Until,
 };
 use quorate_raft_store::{
     Config, Consistency, Delta, Disk, Op, OpenError, Range, ReadError, Revision, Sealing, SimulatedDisk, Store,
@@ -28,7 +28,7 @@ pub(crate) fn restoring(snapshot: &Path, name: &str) -> Restore {
         disk: Disk::Simulated(SimulatedDisk::default()),
         name: name.to_owned(),
         members: BTreeMap::from([(name.to_owned(), String::new())]),
-        bump_revision: BUMP_REVISION,
+        bump_revision: Bump::By(BUMP_REVISION),
         replay: None,
     }
 }
@@ -80,6 +80,8 @@ async fn check_serves(stores: &BTreeMap<String, Store>, wanted: &[(String, usize
         assert_eq!(values(store).await, wanted);
         assert_eq!(store.counters("node").await.unwrap(), [("cpu".to_owned(), 5)].into());
         let begin = Revision(head.0 + BUMP_REVISION);
+        let first = store.get("00/00", Consistency::Linearizable).await.unwrap().0.unwrap();
+        assert_eq!(first.mod_revision, Revision(begin.0 - 20));
         for seen in [Revision(0), head, Revision(head.0 + 1000)] {
             let refused = store.watch(WatchRange::default(), seen).unwrap_err();
             assert_eq!(refused, ReadError::Compacted { at: begin });
@@ -115,8 +117,10 @@ async fn three_restored_members_serve_what_one_had() {
     store.close().await;
 
     let members = Members::new(&["a", "b", "c"]);
-    for name in ["a", "b", "c"] {
-        restore(&restore_in(&members, &snapshot, name), &Random::from_os()).unwrap();
+    // Each is restored at another time. All must end at the revisions of the last.
+    for (name, amount) in [("a", 5000), ("b", BUMP_REVISION), ("c", 5001)] {
+        let wanted = Restore { bump_revision: Bump::By(amount), ..restore_in(&members, &snapshot, name) };
+        restore(&wanted, &Random::from_os()).unwrap();
     }
     let occupied = restore(&restore_in(&members, &snapshot, "a"), &Random::from_os()).unwrap_err();
     assert!(matches!(occupied, BackupError::Occupied { .. }), "{occupied}");

@@ -22,7 +22,7 @@ const ANCHOR: &str = "quorate-federation-anchor";
 const NAME: &str = "quorate-federation-restore";
 const LABEL: &str = "federation.quorate.io/restore";
 const ANCHOR_LABEL: &str = "federation.quorate.io/anchor";
-/// What a restore adds to every revision by default. It is the only sign in a backup from before the anchor.
+/// By default a restore raises every revision at least to this. It is the only sign in a backup from before the anchor.
 const DEFAULT_BUMP: u64 = 1_000_000_000;
 /// For how long a write of the lost hub may still reach a member cluster, far beyond the timeout of a request.
 pub(crate) const LATE_WRITES: Duration = Duration::from_mins(5);
