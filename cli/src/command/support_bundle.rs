@@ -3,6 +3,8 @@
 //! It holds no Secret, ConfigMap or pod spec, and what looks like a credential in logs and messages is replaced. A part that
 //! cannot be had is named with its cause, since a bundle is wanted most when the cluster is down.
 
+mod lists;
+
 use std::fmt::Write;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -14,9 +16,8 @@ use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_apiserver_pki::write_private;
 use quorate_env::Env;
 use quorate_operations::redact::Redactor;
-use quorate_reflector::client::{Client, Request, items};
+use quorate_reflector::client::{Client, Request};
 use quorate_terminal::escape;
-use serde_json::{Value, json};
 
 use crate::command;
 use crate::flags::commands::{self, Output};
@@ -25,36 +26,6 @@ use crate::process::version;
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const MAX_LOG_BYTES: u64 = 2 << 20;
 const PAGES: [&str; 4] = [STATUS_PATH, "/readyz?verbose", "/flagz", "/metrics"];
-/// Each list with the fields that are kept of its items.
-const LISTS: [(&str, &[&str]); 3] = [
-    (
-        "/api/v1/nodes?limit=500",
-        &["/metadata/name", "/spec", "/status/conditions", "/status/allocatable", "/status/nodeInfo"],
-    ),
-    (
-        "/api/v1/pods?limit=500&fieldSelector=status.phase!=Running,status.phase!=Succeeded",
-        &[
-            "/metadata/namespace",
-            "/metadata/name",
-            "/spec/nodeName",
-            "/status/phase",
-            "/status/reason",
-            "/status/conditions",
-        ],
-    ),
-    (
-        "/api/v1/events?limit=1000&fieldSelector=type=Warning",
-        &[
-            "/lastTimestamp",
-            "/involvedObject/kind",
-            "/involvedObject/name",
-            "/metadata/namespace",
-            "/reason",
-            "/message",
-            "/count",
-        ],
-    ),
-];
 const PROGRAMS: [&[&str]; 3] = [
     &["uname", "-srm"],
     &["df", "-h", "--local", "--exclude-type=tmpfs", "--exclude-type=overlay"],
@@ -112,12 +83,8 @@ async fn ask_cluster(flags: &SupportBundle, env: &Env) -> Vec<Part> {
             page.map(|page| String::from_utf8_lossy(page.body()).into_owned()).map_err(Into::into),
         ));
     }
-    for (path, fields) in LISTS {
-        let line =
-            |item: &Value| json!(fields.iter().map(|field| item.pointer(field)).collect::<Vec<_>>()).to_string() + "\n";
-        let list = client.request(&Request::get(path)).await;
-        let lines = list.map(|list| items(&list, "/items").iter().map(line).collect());
-        parts.push((format!("{path}: {}", fields.join(" ")), lines.map_err(Into::into)));
+    for list in &lists::LISTS {
+        parts.push((list.title(), list.read(&client).await.map_err(Into::into)));
     }
     parts
 }
