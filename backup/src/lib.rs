@@ -34,6 +34,7 @@ mod query;
 mod repository;
 mod retention;
 pub mod scratch;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -44,10 +45,11 @@ pub use keeper::{Backups, Config, Notice, Past};
 pub use keys::Keys;
 pub use manifest::Setup;
 pub use offsite::{Freshness, Offsite, OffsiteConfig, OwnBucket};
-pub use query::{Query, When};
+pub use query::{Entry, Query, Spooled, When};
 pub use repository::{Listed, Prepared, Repository};
 pub use retention::Retention;
 pub use scratch::ScratchDir;
+pub use spool::Spool;
 pub use volumes::{VolumeBucket, VolumeObject};
 
 /// The folder of a data directory that holds its backups.

@@ -1,24 +1,30 @@
 //! Questions about earlier values of keys, and what a replay collects to answer one.
+//!
+//! The values go to a [`Spool`] as the replay passes them, so memory holds only keys and offsets.
 
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
 
-use anyhow::ensure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use jiff::Timestamp;
+use quorate_env::Random;
 use quorate_raft_store::Revision;
 use quorate_raft_store::backup::{Until, Version};
 use serde::{Deserialize, Serialize};
 
+use crate::keys::Secret;
+use crate::spool::Spool;
 use summary::{Rules, Summary};
 
-/// Of a key's versions the latest so many are kept, and no more than fit into `MAX_BYTES`.
+/// Without a summary, the latest so many changes are kept, and the answer begins later.
 const MAX_VERSIONS: usize = 1000;
-/// The member holds an answer in memory, a few times over.
-const MAX_BYTES: usize = 64 << 20;
+/// In the scratch folder.
+const SPOOL_FILE: &str = "values";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum When {
@@ -50,7 +56,7 @@ impl Query {
     }
 
     /// Asks only for the last update of each key before each deletion, and before its value or that of the first pattern's
-    /// key gains `marker`. Keys that match `except` are left out.
+    /// key gains `marker`. Keys that match `except` are left out, also of the values at one time.
     #[must_use]
     pub fn summarised(self, marker: String, except: Vec<String>) -> Self {
         Self { summary: Some(Rules { marker, except }), ..self }
@@ -73,114 +79,156 @@ impl Query {
     }
 }
 
-/// Appends the answer from a later series, which begins at `revision`. What changed between the two has no time.
-pub(crate) fn append_series(
-    versions: &mut Vec<Version>,
-    later: Vec<Version>,
-    revision: Revision,
-) -> anyhow::Result<()> {
-    let latest: BTreeMap<Bytes, Option<Bytes>> =
-        versions.iter().map(|version| (version.key.clone(), version.value.clone())).collect();
-    let present: BTreeSet<&Bytes> = later.iter().map(|version| &version.key).collect();
-
-    let deleted = latest.iter().filter(|(key, value)| value.is_some() && !present.contains(key));
-    versions.extend(deleted.map(|(key, _)| Version { key: key.clone(), value: None, revision, at: None }));
-    versions.extend(later.into_iter().filter(|new| new.at.is_some() || latest.get(&new.key) != Some(&new.value)));
-
-    let bytes: usize = versions.iter().map(size).sum();
-    ensure!(bytes <= MAX_BYTES, "the answer would exceed {} MiB; ask for a shorter time", MAX_BYTES >> 20);
-    Ok(())
+/// A [`Version`] whose value is on the disk.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub key: Bytes,
+    /// None if the key was deleted.
+    pub value: Option<Spooled>,
+    pub revision: Revision,
+    pub at: Option<Timestamp>,
 }
 
-/// A [`Version`] on its way from the scratch process.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Found {
-    key: String,
-    value: Option<String>,
-    revision: u64,
-    second: Option<i64>,
+#[derive(Clone, Debug)]
+pub struct Spooled {
+    spool: Arc<Spool>,
+    offset: u64,
 }
 
-impl From<Version> for Found {
-    fn from(Version { key, value, revision, at, .. }: Version) -> Self {
-        let (key, value) = (STANDARD.encode(key), value.map(|value| STANDARD.encode(value)));
-        Self { key, value, revision: revision.0, second: at.map(Timestamp::as_second) }
+impl Spooled {
+    /// Blocks its thread.
+    pub fn read(&self) -> anyhow::Result<Bytes> {
+        self.spool.get(self.offset).map(Bytes::from)
     }
 }
 
-impl TryFrom<Found> for Version {
-    type Error = anyhow::Error;
+/// Appends the answer from a later series, which begins at `revision`. What changed between the two has no time.
+/// Blocks its thread.
+pub(crate) fn append_series(entries: &mut Vec<Entry>, later: Vec<Entry>, revision: Revision) -> anyhow::Result<()> {
+    let latest: BTreeMap<Bytes, Option<Spooled>> =
+        entries.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect();
+    let present: BTreeSet<&Bytes> = later.iter().map(|entry| &entry.key).collect();
 
-    fn try_from(Found { key, value, revision, second }: Found) -> anyhow::Result<Self> {
-        let bytes = |text: String| STANDARD.decode(text).map(Bytes::from);
-        let at = second.map(Timestamp::from_second).transpose()?;
-        Ok(Self { key: bytes(key)?, value: value.map(bytes).transpose()?, revision: Revision(revision), at })
+    let deleted = latest.iter().filter(|(key, value)| value.is_some() && !present.contains(key));
+    entries.extend(deleted.map(|(key, _)| Entry { key: key.clone(), value: None, revision, at: None }));
+
+    for new in later {
+        let is_repeated = match (latest.get(&new.key), &new.value) {
+            (Some(Some(old)), Some(value)) if new.at.is_none() => old.read()? == value.read()?,
+            _ => false,
+        };
+        entries.extend((!is_repeated).then_some(new));
+    }
+    Ok(())
+}
+
+/// What the scratch process has collected.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Found {
+    secret: Secret,
+    /// The key in base64, the offset of the value, the revision and the second.
+    entries: Vec<(String, Option<u64>, u64, Option<i64>)>,
+    /// The time of the last change that was left out, if there were too many.
+    pub(crate) cut_at: Option<i64>,
+}
+
+impl Found {
+    /// The entries stay readable when `scratch` is removed. Blocks its thread.
+    pub(crate) fn open(self, scratch: &Path) -> anyhow::Result<Vec<Entry>> {
+        let spool = Arc::new(Spool::open(&scratch.join(SPOOL_FILE), &self.secret)?);
+        let entry = |(key, offset, revision, second): (String, Option<u64>, u64, Option<i64>)| {
+            Ok(Entry {
+                key: STANDARD.decode(key)?.into(),
+                value: offset.map(|offset| Spooled { spool: Arc::clone(&spool), offset }),
+                revision: Revision(revision),
+                at: second.map(Timestamp::from_second).transpose()?,
+            })
+        };
+        self.entries.into_iter().map(entry).collect()
     }
 }
 
 pub(crate) struct Collector<'a> {
     query: &'a Query,
-    values: BTreeMap<Bytes, Version>,
-    changes: VecDeque<Version>,
+    spool: Arc<Spool>,
+    secret: Secret,
+    values: BTreeMap<Bytes, Entry>,
+    changes: VecDeque<Entry>,
     summary: Summary,
-    bytes: usize,
-    is_too_large: bool,
-}
-
-fn size(version: &Version) -> usize {
-    version.key.len() + version.value.as_ref().map_or(0, Bytes::len)
+    cut_at: Option<Timestamp>,
+    /// A replay cannot be stopped by its observer, so this is reported at the end.
+    failure: Option<anyhow::Error>,
 }
 
 impl<'a> Collector<'a> {
-    pub(crate) fn new(query: &'a Query) -> Self {
-        Self {
+    pub(crate) fn new(query: &'a Query, scratch: &Path, random: &Random) -> anyhow::Result<Self> {
+        let (spool, secret) = Spool::create(&scratch.join(SPOOL_FILE), random)?;
+        Ok(Self {
             query,
+            spool: Arc::new(spool),
+            secret,
             values: BTreeMap::new(),
             changes: VecDeque::new(),
             summary: Summary::default(),
-            bytes: 0,
-            is_too_large: false,
-        }
+            cut_at: None,
+            failure: None,
+        })
     }
 
     pub(crate) fn take(&mut self, version: Version) {
-        if self.is_too_large || !self.query.matches(&version.key) {
-            return;
+        if self.failure.is_none() && self.query.matches(&version.key) {
+            self.failure = self.add(version).err();
         }
-        // A value is a slice of a whole block, which it would keep in memory.
-        let (key, value) = (Bytes::copy_from_slice(&version.key), version.value.as_deref().map(Bytes::copy_from_slice));
-        let version = Version { key, value, revision: version.revision, at: version.at };
-        self.bytes += size(&version);
-        let is_later = version.at.is_some_and(|at| at.as_second() >= self.query.when.time().as_second());
+    }
+
+    fn add(&mut self, Version { key, value, revision, at }: Version) -> anyhow::Result<()> {
+        let offset = value.as_deref().map(|value| self.spool.put(value)).transpose()?;
+        let spooled = offset.map(|offset| Spooled { spool: Arc::clone(&self.spool), offset });
+        // A key is a slice of a whole block, which it would keep in memory.
+        let entry = Entry { key: Bytes::copy_from_slice(&key), value: spooled, revision, at };
+
+        let is_later = at.is_some_and(|at| at.as_second() >= self.query.when.time().as_second());
         let has_begun = is_later || !self.changes.is_empty() || !self.summary.is_empty();
         if matches!(self.query.when, When::At(_)) || !has_begun {
-            self.settle(version);
+            self.settle(entry);
         } else if let Some(rules) = &self.query.summary {
-            let is_parent = self.query.patterns.first().is_some_and(|parent| version.key == parent.as_bytes());
-            self.bytes -= self.summary.add(version, &rules.marker, is_parent);
+            let is_marked = value.is_some_and(|value| String::from_utf8_lossy(&value).contains(&rules.marker));
+            let is_parent = self.query.patterns.first().is_some_and(|parent| key == parent.as_bytes());
+            self.summary.add(entry, is_marked, is_parent);
         } else {
-            self.changes.push_back(version);
+            self.changes.push_back(entry);
         }
-        while (self.changes.len() > MAX_VERSIONS || self.bytes > MAX_BYTES)
+
+        if self.changes.len() > MAX_VERSIONS
             && let Some(oldest) = self.changes.pop_front()
         {
+            self.cut_at = oldest.at;
             self.settle(oldest);
         }
-        self.is_too_large = self.bytes > MAX_BYTES;
+        Ok(())
     }
 
-    fn settle(&mut self, version: Version) {
-        self.bytes -= self.values.remove(&version.key).map_or(0, |replaced| size(&replaced));
-        if version.value.is_some() {
-            self.values.insert(version.key.clone(), version);
-        } else {
-            self.bytes -= size(&version);
+    fn settle(&mut self, entry: Entry) {
+        self.values.remove(&entry.key);
+        if entry.value.is_some() {
+            self.values.insert(entry.key.clone(), entry);
         }
     }
 
-    pub(crate) fn finish(self) -> anyhow::Result<Vec<Found>> {
-        ensure!(!self.is_too_large, "the answer would exceed {} MiB; ask for single objects", MAX_BYTES >> 20);
-        Ok(self.values.into_values().chain(self.changes).chain(self.summary.into_versions()).map(Found::from).collect())
+    pub(crate) fn finish(self) -> anyhow::Result<Found> {
+        if let Some(failure) = self.failure {
+            return Err(failure);
+        }
+
+        let row = |Entry { key, value, revision, at }| {
+            (STANDARD.encode(key), value.map(|value| value.offset), revision.0, at.map(Timestamp::as_second))
+        };
+        let entries = self.values.into_values().chain(self.changes).chain(self.summary.into_entries());
+        Ok(Found {
+            secret: self.secret,
+            entries: entries.map(row).collect(),
+            cut_at: self.cut_at.map(Timestamp::as_second),
+        })
     }
 }
 
@@ -188,23 +236,32 @@ impl<'a> Collector<'a> {
 mod tests {
     use super::*;
 
-    fn revisions(pattern: &str, when: When, writes: &[(&'static str, bool)]) -> Vec<u64> {
-        let query = Query::new(vec![pattern.to_owned()], when);
-        let mut collector = Collector::new(&query);
-        for (number, (key, is_put)) in (1_u32..).zip(writes) {
-            let (revision, at) = (Revision(number.into()), Timestamp::from_second(number.into()).ok());
-            collector.take(Version { key: Bytes::from(*key), value: is_put.then(Bytes::new), revision, at });
+    /// The entries, and the second at which they were cut.
+    fn collect(query: &Query, versions: impl IntoIterator<Item = Version>) -> (Vec<Entry>, Option<i64>) {
+        let scratch = tempfile::tempdir().unwrap();
+        let mut collector = Collector::new(query, scratch.path(), &Random::seeded(1)).unwrap();
+        for version in versions {
+            collector.take(version);
         }
-        collector.finish().unwrap().into_iter().map(|found| Version::try_from(found).unwrap().revision.0).collect()
+
+        let found = collector.finish().unwrap();
+        let cut_at = found.cut_at;
+        (found.open(scratch.path()).unwrap(), cut_at)
+    }
+
+    fn revisions(pattern: &str, when: When, writes: &str) -> (Vec<u64>, Option<i64>) {
+        let (entries, cut_at) = collect(&Query::new(vec![pattern.to_owned()], when), versions(writes, 0));
+        (entries.iter().map(|entry| entry.revision.0).collect(), cut_at)
     }
 
     #[test]
     fn a_query_gets_the_last_values_and_a_bounded_number_of_changes() {
-        let writes = [("a/x", true), ("a/y", true), ("a/x", true), ("a/y", false), ("a/x/z", true), ("ab/x", true)];
-        assert_eq!(revisions("a/*", When::At(9000), &writes), [3]);
-        assert_eq!(revisions("a/y", When::Since(3000), &writes), [2, 4]);
-        let many = revisions("k", When::Since(0), &vec![("k", true); MAX_VERSIONS + 5]);
-        assert_eq!((many.len(), many[0]), (MAX_VERSIONS + 1, 5));
+        let writes = "a/x=1 a/y=1 a/x=2 a/y a/x/z=1 ab/x=1";
+        assert_eq!(revisions("a/*", When::At(9000), writes), (vec![3], None));
+        assert_eq!(revisions("a/y", When::Since(3000), writes), (vec![2, 4], None));
+
+        let (many, cut_at) = revisions("k", When::Since(0), &"k=1 ".repeat(MAX_VERSIONS + 5));
+        assert_eq!((many.len(), many[0], cut_at), (MAX_VERSIONS + 1, 5, Some(5)));
     }
 
     /// Each word is `KEY=VALUE`, or `KEY` for a deletion. The first `untimed` are those of a snapshot.
@@ -217,22 +274,18 @@ mod tests {
         (1..).zip(words.split_whitespace()).map(version).collect()
     }
 
-    fn words(versions: impl IntoIterator<Item = Version>) -> String {
-        let word = |version: Version| {
-            let parts: Vec<Bytes> = [version.key].into_iter().chain(version.value).collect();
+    fn words(entries: Vec<Entry>) -> String {
+        let word = |entry: Entry| {
+            let parts: Vec<Bytes> = [entry.key].into_iter().chain(entry.value.map(|it| it.read().unwrap())).collect();
             String::from_utf8(parts.join(&b'=')).unwrap()
         };
-        versions.into_iter().map(word).collect::<Vec<_>>().join(" ")
+        entries.into_iter().map(word).collect::<Vec<_>>().join(" ")
     }
 
     fn summary(writes: &str) -> String {
         let query = Query::new(vec!["parent".to_owned(), "*".to_owned()], When::Since(0))
             .summarised("!".to_owned(), vec!["event".to_owned()]);
-        let mut collector = Collector::new(&query);
-        for version in versions(writes, 1) {
-            collector.take(version);
-        }
-        words(collector.finish().unwrap().into_iter().map(|found| Version::try_from(found).unwrap()))
+        words(collect(&query, versions(writes, 1)).0)
     }
 
     #[test]
@@ -247,8 +300,10 @@ mod tests {
 
     #[test]
     fn a_later_series_adds_only_what_differs() {
-        let mut all = versions("same=1 changed=1 lost=1 gone=1 gone", 4);
-        append_series(&mut all, versions("same=1 changed=2 same=2", 2), Revision(9)).unwrap();
+        let series =
+            |writes, untimed| collect(&Query::new(vec!["*".to_owned()], When::Since(0)), versions(writes, untimed)).0;
+        let mut all = series("same=1 changed=1 lost=1 gone=1 gone", 4);
+        append_series(&mut all, series("same=1 changed=2 same=2", 2), Revision(9)).unwrap();
 
         assert_eq!(all[5].at, None);
         assert_eq!(words(all.split_off(5)), "lost changed=2 same=2");

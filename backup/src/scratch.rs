@@ -73,14 +73,14 @@ pub(crate) struct Job {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
-    Restored { index: u64, hash: [u8; 32], found: Vec<Found> },
+    Restored { index: u64, hash: [u8; 32], found: Found },
     Damaged(String),
     Failed(String),
 }
 
 impl Job {
     /// In this process. Blocks its thread.
-    fn restore(&self) -> anyhow::Result<(StateDigest, Vec<Found>)> {
+    fn restore(&self) -> anyhow::Result<(StateDigest, Found)> {
         check_snapshot(&self.snapshot, &self.sha256).context("the snapshot")?;
         let random = Random::from_os();
         let keys = Keys::new(self.secrets.clone(), &random)?;
@@ -99,7 +99,8 @@ impl Job {
         };
         let until = self.query.as_ref().map_or(Until::End, Query::until);
         let span = LogSpan { folder: self.log.clone(), through: self.through, until };
-        let mut collector = self.query.as_ref().map(Collector::new);
+        let mut collector =
+            self.query.as_ref().map(|query| Collector::new(query, &self.scratch, &random)).transpose()?;
         let mut observe = collector.as_mut().map(|collector| |version| collector.take(version));
         let observer = observe.as_mut().map(|observe| observe as Observer<'_>);
         match backup::restore_span(&wanted, &span, observer, &|id, _| keys.find(id), &sealing, &random) {
@@ -112,7 +113,7 @@ impl Job {
     }
 
     /// In another process, which dies when this future is dropped.
-    pub(crate) async fn run(self, clock: &Clock) -> anyhow::Result<(StateDigest, Vec<Found>)> {
+    pub(crate) async fn run(self, clock: &Clock) -> anyhow::Result<(StateDigest, Found)> {
         if cfg!(test) {
             // The program of a unit test does not know `ARGUMENT`.
             return quorate_env::blocking(move || self.restore()).await;

@@ -14,7 +14,7 @@
 //! of upgrades and of the status route stay readable by the previous release.
 //!
 //! Bounds: an upgrade changes one machine at a time, and sends a binary of at most 2 GiB in pieces of 2 MiB. Undo reads
-//! and writes 16 objects at a time. Health is checked every 10 seconds.
+//! and writes 16 objects at a time, and keeps an outline of each other one in memory. Health is checked every 10 seconds.
 //!
 //! # Module order
 //! A module imports only from the lines above its own.

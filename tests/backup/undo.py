@@ -1,14 +1,19 @@
 """Undo beside running controllers and containers: `undo.py QUORATE [CASE...]`. Needs root, kubectl and helm."""
 
+import base64
 import json
 import os
 import sys
 import tempfile
 import time
+import zlib
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from harness.api import Api
 from harness.commands import CommandFailed, attempt, run, running, succeeds
 from harness.namespaces import loopback_up, remove_cgroups, run_isolated
 from harness.waiting import Waiter
@@ -19,6 +24,8 @@ QUORATE = Path(sys.argv[1]).resolve()
 ADDRESS = "172.30.0.10"
 STORAGE = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 SLEEPER = {"name": "main", "image": "busybox:1", "command": ["sleep", "9999"]}
+#: The most that an undo may add to the memory of the command, the member and the member's scratch process together.
+MEMORY_GOAL_MB = 200
 
 until = Waiter(300, pause=0.3, tolerate=(CommandFailed,))
 
@@ -265,6 +272,102 @@ def helm_release(shop: Namespace) -> None:
     check("good", "deployed")
 
 
+def policies_first(shop: Namespace) -> None:
+    shop.create("v1", "LimitRange", "defaults", {"limits": [{"type": "Container", "default": {"memory": "64Mi"}}]})
+    shop.create("v1", "Pod", "web", {"terminationGracePeriodSeconds": 0, "containers": [SLEEPER]})
+    shop.create("v1", "ResourceQuota", "pods", {"hard": {"pods": "1"}})
+    tenant = shop.tenant("pods")
+    before = now()
+    shop.kubectl("delete", "pod/web", "limitrange/defaults", "quota/pods")
+
+    assert "pod/web: not written, since its pods would run without" in shop.restore(before, tenant, status=1)
+    shop.restore(before, tenant, "--allow-missing-policies", status=1)
+    assert shop.get("pod/web")["spec"]["containers"][0]["resources"] == {}
+
+    shop.delete()
+    shop.restore(before)
+    assert shop.get("pod/web")["spec"]["containers"][0]["resources"]["limits"] == {"memory": "64Mi"}
+    assert shop.get("quota/pods")["status"]["used"] == {"pods": "1"}
+
+
+def tightened_quota(shop: Namespace) -> None:
+    shop.create("v1", "ResourceQuota", "secrets", {"hard": {"secrets": "1"}})
+    until("the quota counts", lambda: shop.get("quota/secrets")["status"].get("used"))
+    shop.kubectl("create", "secret", "generic", "password")
+    before = now()
+    shop.kubectl("delete", "secret/password")
+    shop.patch("quota/secrets", {"spec": {"hard": {"secrets": "0"}}})
+    until("the quota applies", lambda: shop.get("quota/secrets")["status"]["hard"] == {"secrets": "0"})
+
+    shop.restore(before)
+    assert shop.get("secret/password")
+
+
+def memory_mb() -> dict[str, float]:
+    """The anonymous memory of this test's `quorate` processes, by their first argument. Trial restores, which are niced, do not count."""
+    found: dict[str, float] = {}
+    network = os.readlink("/proc/self/ns/net")
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError, IndexError):
+            if (process / "exe").samefile(QUORATE) and os.readlink(process / "ns/net") == network:
+                role = (process / "cmdline").read_text().split("\0")[1]
+                kilobytes = int((process / "status").read_text().split("RssAnon:")[1].split()[0])
+                if role != "backup-scratch" or os.getpriority(os.PRIO_PROCESS, int(process.name)) < 19:
+                    found[role] = found.get(role, 0) + kilobytes / 1000
+    return found
+
+
+def measure(what: str, *words: str) -> str:
+    """Runs a command, and holds the peak of the memory that it adds to the goal."""
+    before, began = memory_mb()["up"], time.monotonic()
+    samples: list[tuple[float, float, float]] = []
+    with ThreadPoolExecutor(1) as pool:
+        command = pool.submit(run, QUORATE, *words)
+        while not command.done():
+            used = memory_mb()
+            samples.append((used.get(words[0], 0), max(used["up"] - before, 0), used.get("backup-scratch", 0)))
+            time.sleep(0.05)
+    output = command.result()
+
+    peak = max(map(sum, samples))
+    client, member, scratch = map(max, zip(*samples, strict=True))
+    print(f"  {what}: {time.monotonic() - began:.1f} s, {peak:.0f} MB more memory"
+          f" (peaks: command {client:.0f}, member {member:.0f}, scratch process {scratch:.0f})", flush=True)
+    assert peak <= MEMORY_GOAL_MB
+    return output
+
+
+def large_namespace_figure(shop: Namespace) -> None:
+    """$UNDO_MEGABYTES of Secrets of $UNDO_KILOBYTES each, as the Helm history of large charts has them."""
+    megabytes, kilobytes = int(os.environ.get("UNDO_MEGABYTES", "1000")), int(os.environ.get("UNDO_KILOBYTES", "500"))
+    api = Api.from_kubeconfig(Path(os.environ["KUBECONFIG"]).read_text(), timeout=120)
+    secrets = f"/api/v1/namespaces/{shop.name}/secrets"
+
+    def create(number: int) -> int:
+        value = base64.b64encode(os.urandom(750 * kilobytes))
+        api.call("POST", secrets, {"metadata": {"name": f"s{number}"}, "data": {"k": value.decode()}})
+        return zlib.crc32(value)
+
+    def read(number: int) -> int:
+        return zlib.crc32(api.call("GET", f"{secrets}/s{number}")["data"]["k"].encode())
+
+    checksums = [create(number) for number in range(1000 * megabytes // kilobytes)]
+    before = now()
+    restore = ("restore", "-n", shop.name, f"--to-time={before}", "--yes")
+    print(f"  {len(checksums)} Secrets, {megabytes} MB")
+
+    shop.kubectl("delete", "secret/s0")
+    rows = [line.split()[1:3] for line in measure("history", "history", "-n", shop.name).splitlines()]
+    assert ["deleted", "secret/s0"] in rows
+    assert measure("one object, by its name", *restore, "secret/s0").endswith("objects restored: 1\n")
+    shop.kubectl("delete", "secret/s1")
+    assert measure("one object, by its namespace", *restore).endswith("objects restored: 1\n")
+
+    shop.delete()
+    measure("all objects", *restore)
+    assert list(map(read, range(len(checksums)))) == checksums
+
+
 def postgres(shop: Namespace, scale: int = 1) -> None:
     """Prints the time from the command to the first answer. `scale` is pgbench's: 100,000 rows."""
 
@@ -296,8 +399,8 @@ def postgres_figure(shop: Namespace) -> None:
 
 
 TESTS = (grown_set, finished_job, custom_status, retained_volume, replaced_claim, trash, later_namespace, refused_claim, only_deleted,
-         helm_release, postgres)
-CASES = {case.__name__: case for case in (*TESTS, postgres_figure)}
+         helm_release, policies_first, tightened_quota, postgres)
+CASES = {case.__name__: case for case in (*TESTS, postgres_figure, large_namespace_figure)}
 
 
 def run_cases(names: list[str], cgroup: str) -> None:

@@ -188,7 +188,7 @@ bench-scale-idle:
 	$(MAKE) bench-scale ROWS=impersonated:100000:0:300
 
 bench-backup: root tools
-	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure undo:postgres_figure
+	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure undo:postgres_figure undo:large_namespace_figure
 	MEGABYTES=900 tests/backup/run $(BUILT)/quorate volume_recover volume_disaster
 	tests/backup/run $(BUILT)/quorate local_figure
 

@@ -9,9 +9,8 @@ use parking_lot::Mutex;
 use quorate_api::quorate::routes::HISTORY_PATH;
 use quorate_apiserver_server::config::ServerConfig;
 use quorate_apiserver_services::Services;
-use quorate_apiserver_services::backup::history::Source;
+use quorate_apiserver_services::backup::history::{ReadValue, Source, Version};
 use quorate_apiserver_storage::Home;
-use quorate_raft_store::backup::Version;
 use quorate_raft_store::{Config as StoreConfig, Consistency, Revision};
 use serde_json::{Value, json};
 
@@ -31,7 +30,9 @@ async fn move_in(world: &World, tenant: &str) -> Vec<Version> {
     let mut versions = Vec::new();
     for key in [Home::new("", "namespaces").object("", "shop"), Home::new("", "secrets").object("shop", "db")] {
         let stored = world.server.storage().get_key(key.clone(), Consistency::Linearizable).await.unwrap().unwrap();
-        versions.push(Version { key, value: Some(stored.value().clone()), revision: stored.revision, at: None });
+        let revision = stored.revision;
+        let read: ReadValue = Arc::new(move || Ok(stored.value().clone()));
+        versions.push(Version { key, value: Some(read), revision, at: None });
     }
     versions
 }
@@ -78,7 +79,9 @@ async fn rights_in_a_namespace_reach_back_to_its_creation() {
         *backups.lock() = versions.concat();
         let path = format!("{HISTORY_PATH}?namespace=shop&since=2026-01-01T00:00:00Z{query}");
         let answer = rights::ann(&world, Method::GET, &path, &Value::Null).await.expect(200).json();
-        let Some(items) = answer["items"].as_array() else { return answer["error"].clone() };
+        let (Some(items), Value::Null) = (answer["items"].as_array(), &answer["error"]) else {
+            return answer["error"].clone();
+        };
 
         let row = |item: &Value| json!([item["name"], item["object"]["metadata"]["labels"]["tenant"]]);
         json!([answer["complete"], items.iter().map(row).collect::<Vec<_>>()])
@@ -100,4 +103,7 @@ async fn rights_in_a_namespace_reach_back_to_its_creation() {
     rights::grant(&world, "*", "secrets", &[]).await;
     assert_eq!(shown(&[&former, &present], ONE).await, json!([true, [["db", "former"], ["db", "present"]]]));
     assert_eq!(shown(&[&former], "").await, json!([false, [["db", "former"]]]));
+
+    let unreadable = [Version { value: Some(Arc::new(|| Err("a bad disk".to_owned()))), ..present[1].clone() }];
+    assert_eq!(shown(&[&present, &unreadable], ONE).await, "a bad disk");
 }

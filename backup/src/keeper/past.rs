@@ -7,10 +7,10 @@ use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use quorate_env::blocking;
 use quorate_raft_store::Consistency;
-use quorate_raft_store::backup::{Until, Version};
+use quorate_raft_store::backup::Until;
 
 use super::Backups;
-use crate::query::{Query, When, append_series};
+use crate::query::{Entry, Query, When, append_series};
 use crate::repository::{Listed, Repository};
 use crate::scratch::{Job, ScratchDir};
 
@@ -23,9 +23,11 @@ const MAX_SERIES: usize = 8;
 
 #[derive(Debug)]
 pub struct Past {
-    /// The time that was asked for, or the later one at which the backups begin.
+    /// The time that was asked for, or the later one at which the backups or the kept changes begin.
     pub from: Timestamp,
-    pub versions: Vec<Version>,
+    pub entries: Vec<Entry>,
+    /// Older changes were left out, since there were too many.
+    is_cut: bool,
 }
 
 impl Backups {
@@ -71,10 +73,13 @@ impl Backups {
         let mut begin = last.first().position.revision;
 
         for series in earlier.iter().rev() {
+            if past.is_cut {
+                break;
+            }
             match self.replay(series, Until::End, query.clone()).await {
                 Ok(mut before) => {
-                    append_series(&mut before.versions, past.versions, begin)?;
-                    past = before;
+                    past = blocking(move || append_series(&mut before.entries, past.entries, begin).map(|()| before))
+                        .await?;
                     begin = series.first().position.revision;
                 }
                 Err(error) => {
@@ -107,8 +112,8 @@ impl Backups {
         };
         let (_digest, found) = job.run(&self.env.clock).await?;
         blocking(move || {
-            drop(scratch);
-            Ok(Past { from, versions: found.into_iter().map(Version::try_from).collect::<anyhow::Result<_>>()? })
+            let cut_at = found.cut_at.map(Timestamp::from_second).transpose()?;
+            Ok(Past { from: cut_at.unwrap_or(from), entries: found.open(scratch.path())?, is_cut: cut_at.is_some() })
         })
         .await
     }

@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_raft_store::Revision;
-use quorate_raft_store::backup::Version;
 use serde::{Deserialize, Serialize};
 
-use super::size;
+use super::Entry;
 
 /// A key that is created and deleted again and again keeps its first and its latest changes.
 const MAX_CHANGES_PER_KEY: usize = 16;
@@ -24,7 +23,7 @@ pub(super) struct Rules {
 }
 
 struct Change {
-    version: Version,
+    entry: Entry,
     is_marked: bool,
 }
 
@@ -39,29 +38,27 @@ impl Summary {
         self.changes.is_empty()
     }
 
-    /// Returns the size of what it has dropped.
-    pub(super) fn add(&mut self, version: Version, marker: &str, is_parent: bool) -> usize {
-        let is_marked = version.value.as_ref().is_some_and(|value| String::from_utf8_lossy(value).contains(marker));
-        let changes = self.changes.entry(version.key.clone()).or_default();
+    pub(super) fn add(&mut self, entry: Entry, is_marked: bool, is_parent: bool) {
+        let changes = self.changes.entry(entry.key.clone()).or_default();
         if is_marked && changes.last().is_some_and(|last| last.is_marked) {
-            return size(&version);
+            return;
         }
         if is_marked && is_parent {
-            self.parent_marked_at = Some(version.revision);
+            self.parent_marked_at = Some(entry.revision);
         }
 
-        let is_update = |change: &Change| change.version.value.is_some() && !change.is_marked;
-        let change = Change { version, is_marked };
-        let replaced = changes.pop_if(|last| {
-            is_update(last) && is_update(&change) && Some(last.version.revision) > self.parent_marked_at
-        });
+        let is_update = |change: &Change| change.entry.value.is_some() && !change.is_marked;
+        let change = Change { entry, is_marked };
+        changes
+            .pop_if(|last| is_update(last) && is_update(&change) && Some(last.entry.revision) > self.parent_marked_at);
         changes.push(change);
 
-        let excess = (changes.len() > MAX_CHANGES_PER_KEY).then(|| changes.remove(MAX_CHANGES_PER_KEY / 2));
-        replaced.iter().chain(&excess).map(|dropped| size(&dropped.version)).sum()
+        if changes.len() > MAX_CHANGES_PER_KEY {
+            changes.remove(MAX_CHANGES_PER_KEY / 2);
+        }
     }
 
-    pub(super) fn into_versions(self) -> impl Iterator<Item = Version> {
-        self.changes.into_values().flatten().map(|change| change.version)
+    pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        self.changes.into_values().flatten().map(|change| change.entry)
     }
 }

@@ -11,8 +11,10 @@ use quorate_operations::undo::kinds::Kinds;
 use quorate_operations::undo::past::Subject;
 use quorate_operations::undo::{apply, facts, plan};
 use quorate_reflector::client::Client;
+use quorate_terminal::answer::diagnostic;
 use quorate_terminal::escape;
 
+use super::history::stash;
 use crate::flags::commands::{self, Output};
 use crate::{command, flags};
 
@@ -33,6 +35,9 @@ pub(crate) struct Restore {
     /// Restore claims and their workloads even if their data cannot come back.
     #[arg(long)]
     allow_empty_volumes: bool,
+    /// Restore workloads even if a NetworkPolicy, LimitRange or quota for their pods cannot come back.
+    #[arg(long)]
+    allow_missing_policies: bool,
     /// Bring volumes from the trash into a namespace that was created again under the same name.
     #[arg(long)]
     allow_newer_namespace: bool,
@@ -73,11 +78,14 @@ pub(crate) fn run(flags: &Restore) -> anyhow::Result<()> {
         let options = plan::Options {
             only_deleted: flags.only_deleted,
             allow_empty_volumes: flags.allow_empty_volumes,
+            allow_missing_policies: flags.allow_missing_policies,
             allow_newer_namespace: flags.allow_newer_namespace,
             without_status: flags.without_status,
         };
-        let facts = facts::read(&client, &client, &kinds, &subject, time).await?;
+        let facts = facts::read(&client, &client, &kinds, &subject, time, stash(client.env())).await?;
         let plan = plan::plan(&facts, options, client.env().clock.wall())?;
+        drop(facts);
+
         let what = flags.object.clone().unwrap_or_else(|| format!("namespace {namespace}"));
         command::print(&format!("{what} as of {time}\n\n{plan}"))?;
 
@@ -88,7 +96,7 @@ pub(crate) fn run(flags: &Restore) -> anyhow::Result<()> {
             if !flags.yes {
                 confirm()?;
             }
-            report(&apply::run(&client, plan).await, time)?;
+            report(&apply::run(&client, plan, &|line| diagnostic(&escape::line(line))).await, time)?;
         }
         ensure!(
             held == 0 || flags.dry_run,

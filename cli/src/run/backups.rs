@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use prometheus::PullingGauge;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::server::Server;
-use quorate_apiserver_services::backup::history::{DELETION_MARKER, Question, Source};
-use quorate_backup::{Backups, Config, Freshness, Notice, Offsite, OffsiteConfig, Query, Setup, When};
+use quorate_apiserver_services::backup::history::{DELETION_MARKER, Question, Source, Version};
+use quorate_backup::{Backups, Config, Entry, Freshness, Notice, Offsite, OffsiteConfig, Query, Setup, When};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
 use quorate_reflector::client::Client;
@@ -192,6 +192,15 @@ pub(crate) fn history(backups: Arc<Backups>) -> Source {
             Some(except) => query.summarised(DELETION_MARKER.to_owned(), except),
             None => query,
         });
-        past.map(|past| past.map(|past| (past.from, past.versions)).map_err(|error| format!("{error:#}"))).boxed()
+        async move {
+            let past = past.await.map_err(|error| format!("{error:#}"))?;
+            Ok((past.from, past.entries.into_iter().map(version).collect()))
+        }
+        .boxed()
     })
+}
+
+fn version(Entry { key, value, revision, at }: Entry) -> Version {
+    let value = value.map(|value| Arc::new(move || value.read().map_err(|error| format!("{error:#}"))) as _);
+    Version { key, value, revision, at }
 }

@@ -1,5 +1,6 @@
 //! What was created, changed and deleted in a namespace, for `quorate history --namespace`.
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use quorate_reflector::client::items;
 use serde::Serialize;
@@ -8,7 +9,8 @@ use serde_json::Value;
 use super::body::remove;
 use super::diff;
 use super::object::{Wanted, is_deleting, uid};
-use super::past::{Item, Past};
+use super::past::{History, Item, Past, Subject, When};
+use super::stash::Stash;
 use super::timeline::Timelines;
 use crate::table::table;
 
@@ -33,12 +35,28 @@ struct Change {
 }
 
 impl Changes {
-    pub fn of(past: Past) -> anyhow::Result<Self> {
+    pub fn read<'a>(
+        history: &'a dyn History,
+        subject: &'a Subject,
+        since: Timestamp,
+        stash: &'a Stash,
+    ) -> BoxFuture<'a, anyhow::Result<Self>> {
+        Box::pin(async move {
+            let keep =
+                |item: Item| (!Wanted::outline_of(&item).is_transient()).then(|| stash.stow_item(item)).transpose();
+            Self::of(history.ask(subject, When::Since(since), &keep).await?, stash)
+        })
+    }
+
+    fn of(past: Past, stash: &Stash) -> anyhow::Result<Self> {
         let from = past.from.parse::<Timestamp>()?.as_second();
         let mut timelines = Timelines::default();
         timelines.add(past.items);
 
-        let mut items: Vec<Change> = timelines.all().flat_map(|versions| changes(versions, from)).collect();
+        let mut items = Vec::new();
+        for versions in timelines.all() {
+            items.extend(changes(versions, from, stash)?);
+        }
         items.sort_by(|one, other| (&one.time, one.revision).cmp(&(&other.time, other.revision)));
         Ok(Self { from: past.from, complete: past.complete, items })
     }
@@ -75,12 +93,9 @@ fn contents(object: &Value) -> Value {
 }
 
 /// Of one name. `from` is in seconds.
-fn changes(versions: &[Item], from: i64) -> Vec<Change> {
-    let Some(first) = versions.iter().find(|item| !item.object.is_null()) else { return Vec::new() };
+fn changes(versions: &[Item], from: i64, stash: &Stash) -> anyhow::Result<Vec<Change>> {
+    let Some(first) = versions.iter().find(|item| !item.object.is_null()) else { return Ok(Vec::new()) };
     let wanted = Wanted::new(first.clone());
-    if wanted.is_transient() {
-        return Vec::new();
-    }
 
     let is_recent =
         |time: Option<&str>| time.and_then(|it| it.parse::<Timestamp>().ok()).is_some_and(|it| it.as_second() >= from);
@@ -100,17 +115,18 @@ fn changes(versions: &[Item], from: i64) -> Vec<Change> {
         if uid(old) != uid(new) && is_recent(created) {
             add("created", created, Vec::new());
         } else if uid(old) == uid(new) && !is_deleting(new) && !wanted.records_leader(new) {
-            let fields = diff::lines(&contents(old), &contents(new));
+            let new = stash.whole(new)?;
+            let fields = diff::lines(&contents(&stash.whole(old)?), &contents(&new));
             if !fields.is_empty() {
                 // The version's own time may be that of a later update of the status.
-                let edits = items(new, "/metadata/managedFields").iter().filter(|it| it["subresource"] != "status");
+                let edits = items(&new, "/metadata/managedFields").iter().filter(|it| it["subresource"] != "status");
                 let edited = edits.filter_map(|entry| entry["time"].as_str()).max();
                 add("changed", edited.filter(|_| is_recent(edited)).or(item.time.as_deref()), fields);
             }
         }
         old = new;
     }
-    found
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -141,13 +157,15 @@ mod tests {
             item(6, "removed", Value::Null),
             item(7, "reported", json!({"status": {"ready": true}})),
         ];
-        let past = serde_json::from_value(json!({"from": time(1), "complete": true, "items": items})).unwrap();
+        let stash = Stash::default();
+        let items = items.map(|item| stash.stow_item(serde_json::from_value(item).unwrap()).unwrap());
+        let past = Past { from: time(1), complete: true, items: items.into() };
 
         let wanted = "namespace shop since 2026-01-02T00:00:01Z\n\n\
             TIME                   ACTION    OBJECT           FIELDS\n\
             2026-01-02T00:00:02Z   deleted   secret/removed\n\
             2026-01-02T00:00:03Z   changed   secret/edited    ~ data.k: (hidden) -> (hidden)\n\
             2026-01-02T00:00:04Z   created   secret/new\n";
-        assert_eq!(Changes::of(past).unwrap().render("shop"), wanted);
+        assert_eq!(Changes::of(past, &stash).unwrap().render("shop"), wanted);
     }
 }

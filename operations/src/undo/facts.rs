@@ -1,12 +1,15 @@
 //! Reads all that a plan depends on, from the history and from the running cluster.
 //!
-//! What the caller may not read stays unknown. Any other failure to read the running cluster ends the undo.
+//! What the caller may not read stays unknown, as does an object whose conversion webhook is down. Any other failure to read
+//! the running cluster ends the undo. Objects are kept as outlines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::identity;
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use futures::future::BoxFuture;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use quorate_reflector::client::{Client, Error, Resource, text};
 use serde_json::Value;
@@ -14,11 +17,16 @@ use serde_json::Value;
 use super::kinds::Kinds;
 use super::mounts::{ClaimUsers, ordinal_of};
 use super::object::{Wanted, is_deleting, owners, uid};
-use super::past::{History, Past, Subject, When};
+use super::outline::shrunk;
+use super::past::{History, Item, Past, Subject, When};
+use super::stash::{Stash, batch_len};
 use super::timeline::Timelines;
 
 /// Requests at a time.
 pub(crate) const PARALLEL: usize = 16;
+/// Objects in a page of a list. A Helm record may have a megabyte.
+const PAGE_SIZE: usize = 100;
+const HELM_PAGE_SIZE: usize = 16;
 const LACKING_RIGHTS: &str =
     ", or you may read none of it (an earlier namespace of the same name needs the right in all namespaces)";
 pub(crate) const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
@@ -35,12 +43,15 @@ pub struct Facts {
     pub(crate) wanted: Vec<Wanted>,
     /// The uid of the object that the user named. The other wanted objects are then the data that it needs.
     pub(crate) named: Option<String>,
-    /// The rest of that object's namespace at the chosen time.
+    /// That object's Namespace at the chosen time, with its other workloads, claims and owned objects.
     pub(crate) others: Vec<Wanted>,
     pub(crate) later: Timelines,
+    /// The member could not say what happened after the chosen time.
+    pub(crate) lacks_later: bool,
     pub(crate) live: Live,
     /// What could not be read.
     pub(crate) warnings: Vec<String>,
+    pub(crate) stash: Arc<Stash>,
 }
 
 /// The running cluster. A map of options lacks what the caller may not read, and has `None` for what does not exist.
@@ -48,7 +59,9 @@ pub struct Facts {
 pub(crate) struct Live {
     /// What has the name of a wanted object today, by that object's former uid.
     pub(crate) objects: BTreeMap<String, Value>,
-    /// The same for owners that are not restored.
+    /// Why that cannot be read, by the same key.
+    pub(crate) unreadable: BTreeMap<String, String>,
+    /// The same as `objects` for owners that are not restored.
     pub(crate) owners: BTreeMap<String, Option<Value>>,
     pub(crate) volumes: BTreeMap<String, Option<Value>>,
     pub(crate) nodes: BTreeMap<String, Option<Value>>,
@@ -109,9 +122,11 @@ pub fn read<'a>(
     kinds: &'a Kinds,
     subject: &'a Subject,
     time: Timestamp,
+    stash: Stash,
 ) -> BoxFuture<'a, anyhow::Result<Facts>> {
     Box::pin(async move {
-        let mut reader = Reader { client, history, subject, time, facts: Facts::default() };
+        let facts = Facts { stash: Arc::new(stash), ..Facts::default() };
+        let mut reader = Reader { client, history, subject, time, facts };
         let knows_namespace = reader.former().await?;
 
         reader.successors().await?;
@@ -126,11 +141,21 @@ pub fn read<'a>(
     })
 }
 
+fn is_unreadable(error: &Error) -> bool {
+    error.code() == Some(403) || error.message().contains("conversion webhook for ")
+}
+
 fn permitted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
-        Err(error) if error.code() == Some(403) => Ok(None),
+        Err(error) if is_unreadable(&error) => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// Whether its later versions decide how it comes back.
+fn has_progress(wanted: &Wanted) -> bool {
+    let records_work = wanted.runs_once() || wanted.is_custom() || wanted.records_leader(&wanted.object);
+    !wanted.is_transient() && (records_work || wanted.is_claim())
 }
 
 fn objects(past: Past) -> impl Iterator<Item = Wanted> {
@@ -146,10 +171,15 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    async fn ask(&self, subject: &Subject, when: When, filter: impl Fn(&Item) -> bool + Sync) -> anyhow::Result<Past> {
+        let stash = &self.facts.stash;
+        self.history.ask(subject, when, &|item| filter(&item).then(|| stash.stow_item(item)).transpose()).await
+    }
+
     /// Returns whether the whole namespace was read.
     async fn former(&mut self) -> anyhow::Result<bool> {
         let Subject { resource, namespace, name, .. } = self.subject;
-        let past = self.history.ask(self.subject, When::At(self.time)).await?;
+        let past = self.ask(self.subject, When::At(self.time), |_| true).await?;
         let rights = if past.complete { "" } else { LACKING_RIGHTS };
         if !past.complete {
             self.facts.warnings.push("kinds that you may not list are left out".to_owned());
@@ -168,7 +198,14 @@ impl Reader<'_> {
         if namespace.is_empty() || !(named.is_workload() || named.is_claim()) {
             return Ok(false);
         }
-        match self.history.ask(&Subject::namespace(namespace), When::At(self.time)).await {
+        let may_matter = |item: &Item| {
+            let other = Wanted::outline_of(item);
+            other.is_workload()
+                || other.is_claim()
+                || other.kind() == ("", "Namespace")
+                || !owners(&other.object).is_empty()
+        };
+        match self.ask(&Subject::namespace(namespace), When::At(self.time), may_matter).await {
             Ok(past) => {
                 self.facts.others = objects(past).filter(|other| other.uid() != named.uid()).collect();
                 self.facts.add_data_of_named();
@@ -177,7 +214,7 @@ impl Reader<'_> {
             Err(error) => {
                 self.facts.warnings.push(format!("the rest of the namespace cannot be read: {error:#}"));
                 let parent = Subject::object(&NAMESPACES, "", namespace);
-                let past = self.history.ask(&parent, When::At(self.time)).await;
+                let past = self.ask(&parent, When::At(self.time), |_| true).await;
                 self.facts.others = objects(past.unwrap_or_default()).collect();
                 Ok(false)
             }
@@ -185,15 +222,29 @@ impl Reader<'_> {
     }
 
     async fn successors(&mut self) -> anyhow::Result<()> {
-        let client = self.client;
-        let reads = self.facts.wanted.iter().filter(|wanted| !wanted.is_transient()).map(|wanted| async move {
-            let found = client.get(&wanted.path()).await.with_context(|| format!("cannot read {wanted}"))?;
-            anyhow::Ok(found.map(|found| (wanted.uid().to_owned(), found)))
-        });
-        let reads: Vec<_> = reads.collect();
+        let Facts { wanted, live, stash, .. } = &mut self.facts;
+        let lasting: Vec<&Wanted> = wanted.iter().filter(|wanted| !wanted.is_transient()).collect();
 
-        let found: Vec<_> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
-        self.facts.live.objects = found.into_iter().flatten().collect();
+        let mut rest = lasting.as_slice();
+        while !rest.is_empty() {
+            let batch;
+            (batch, rest) = rest.split_at(batch_len(rest.iter().map(|wanted| &wanted.object)));
+            let paths: Vec<String> = batch.iter().map(|wanted| wanted.path()).collect();
+            let reads: Vec<_> = paths.iter().map(|path| self.client.get(path)).collect();
+
+            let mut answers = stream::iter(reads).buffered(PARALLEL);
+            for wanted in batch {
+                let former = wanted.uid().to_owned();
+                match answers.next().await.unwrap_or(Ok(None)) {
+                    Ok(None) => {}
+                    Ok(Some(found)) => drop(live.objects.insert(former, stash.stow(found)?)),
+                    Err(error) if is_unreadable(&error) => {
+                        live.unreadable.insert(former, error.message().to_owned());
+                    }
+                    Err(error) => return Err(error).with_context(|| format!("cannot read {wanted}")),
+                }
+            }
+        }
         Ok(())
     }
 
@@ -214,23 +265,32 @@ impl Reader<'_> {
                 }
                 None => Some(None),
             };
-            live.owners.extend(found.map(|found| (text(owner, "/uid").to_owned(), found)));
+            live.owners.extend(found.map(|found| (text(owner, "/uid").to_owned(), found.map(shrunk))));
         }
         Ok(())
     }
 
-    async fn list(&self, resource: &Resource, labels: &str) -> anyhow::Result<Option<Vec<Value>>> {
-        let listed = permitted(self.client.list(resource, &self.subject.namespace, labels).await);
-        Ok(listed.with_context(|| format!("cannot list {}", resource.plural))?.map(|list| list.items))
+    /// What `keep` makes of each object.
+    async fn list<T: Send>(
+        &self,
+        resource: &Resource,
+        labels: &str,
+        keep: impl Fn(Value) -> T + Sync,
+    ) -> anyhow::Result<Option<Vec<T>>> {
+        let client = self.client.clone().with_page_size(if labels.is_empty() { PAGE_SIZE } else { HELM_PAGE_SIZE });
+        let mut kept = Vec::new();
+
+        let listed = client.list_each(resource, &self.subject.namespace, labels, &mut |it| kept.push(keep(it))).await;
+        Ok(permitted(listed).with_context(|| format!("cannot list {}", resource.plural))?.map(|_revision| kept))
     }
 
     async fn namespace(&mut self, knows_former: bool) -> anyhow::Result<()> {
         self.facts.live.namespace = permitted(self.client.get(&NAMESPACES.path("", &self.subject.namespace)).await)?;
-        self.facts.live.stateful_sets = self.list(&STATEFUL_SETS, "").await?.unwrap_or_default();
-        self.facts.live.autoscalers = self.list(&AUTOSCALERS, "").await?.unwrap_or_default();
+        self.facts.live.stateful_sets = self.list(&STATEFUL_SETS, "", identity).await?.unwrap_or_default();
+        self.facts.live.autoscalers = self.list(&AUTOSCALERS, "", identity).await?.unwrap_or_default();
         if knows_former {
-            self.facts.live.pods = self.list(&PODS, "").await?.unwrap_or_default();
-            self.facts.live.claims = self.list(&CLAIMS, "").await?;
+            self.facts.live.pods = self.list(&PODS, "", shrunk).await?.unwrap_or_default();
+            self.facts.live.claims = self.list(&CLAIMS, "", identity).await?;
         }
 
         for resource in [Resource::new("v1", "secrets", "Secret"), Resource::new("v1", "configmaps", "ConfigMap")] {
@@ -238,10 +298,9 @@ impl Reader<'_> {
             {
                 continue;
             }
-            for mut object in self.list(&resource, "owner=helm").await?.context("you may not list Helm's records")? {
-                object["apiVersion"] = "v1".into();
-                object["kind"] = resource.kind.as_ref().into();
-                self.facts.live.helm_records.push(Wanted { resource: resource.clone(), object });
+            let records = self.list(&resource, "owner=helm", |record| self.facts.stash.stow(record)).await?;
+            for object in records.context("you may not list Helm's records")? {
+                self.facts.live.helm_records.push(Wanted { resource: resource.clone(), object: object? });
             }
         }
         Ok(())
@@ -249,12 +308,9 @@ impl Reader<'_> {
 
     /// Each question costs a replay of the log, so it is asked only if the plan depends on it.
     async fn later(&mut self) {
-        let depends_on_it = |wanted: &Wanted| {
-            let has_progress = wanted.runs_once() || wanted.is_custom() || wanted.records_leader(&wanted.object);
-            match self.facts.live.objects.get(wanted.uid()) {
-                None => !wanted.is_transient() && (has_progress || wanted.is_claim()),
-                Some(_) => self.facts.detached_volume(wanted).is_some(),
-            }
+        let depends_on_it = |wanted: &Wanted| match self.facts.live.objects.get(wanted.uid()) {
+            None => has_progress(wanted),
+            Some(_) => self.facts.detached_volume(wanted).is_some(),
         };
         if !self.facts.wanted.iter().any(depends_on_it) {
             return;
@@ -271,9 +327,19 @@ impl Reader<'_> {
     }
 
     async fn follow(&mut self, subject: &Subject) {
-        match self.history.ask(subject, When::Since(self.time)).await {
+        let followed = self.facts.wanted.iter().filter(|wanted| has_progress(wanted));
+        let followed: BTreeSet<(&str, &str)> = followed.map(|it| (&*it.resource.plural, it.name())).collect();
+        let is_followed = |item: &Item| {
+            matches!(&*item.resource, "namespaces" | "persistentvolumes")
+                || followed.contains(&(&*item.resource, &*item.name))
+        };
+
+        match self.ask(subject, When::Since(self.time), is_followed).await {
             Ok(past) => self.facts.later.add(past.items),
-            Err(error) => self.facts.warnings.push(format!("the changes after that time cannot be read: {error:#}")),
+            Err(error) => {
+                self.facts.lacks_later = true;
+                self.facts.warnings.push(format!("the changes after that time cannot be read: {error:#}"));
+            }
         }
     }
 
@@ -284,7 +350,7 @@ impl Reader<'_> {
         for name in names {
             let Some(found) = permitted(self.client.get(&VOLUMES.path("", &name)).await)? else { continue };
             if found.is_none() && self.facts.later.of(&VOLUMES, &name).is_empty() {
-                let past = self.history.ask(&Subject::object(&VOLUMES, "", &name), When::At(self.time)).await;
+                let past = self.ask(&Subject::object(&VOLUMES, "", &name), When::At(self.time), |_| true).await;
                 self.facts.later.add(past.with_context(|| format!("cannot read the history of volume {name}"))?.items);
             }
             self.facts.live.volumes.insert(name.clone(), found);

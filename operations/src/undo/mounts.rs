@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::object::{name, owners, uid};
 
-const POD_VOLUMES: [&str; 3] =
+pub(crate) const POD_VOLUMES: [&str; 3] =
     ["/spec/volumes", "/spec/template/spec/volumes", "/spec/jobTemplate/spec/template/spec/volumes"];
 
 pub(crate) fn ordinals(set: &Value) -> Range<u64> {

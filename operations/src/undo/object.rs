@@ -6,12 +6,30 @@ use quorate_reflector::client::{Resource, items, text};
 use quorate_terminal::escape;
 use serde_json::Value;
 
+use super::outline::outline;
 use super::past::Item;
 
 /// The annotations in which client-go and Patroni record a leader.
-const LEADER_ANNOTATIONS: [&str; 2] = ["control-plane.alpha.kubernetes.io/leader", "leader"];
+pub(crate) const LEADER_ANNOTATIONS: [&str; 2] = ["control-plane.alpha.kubernetes.io/leader", "leader"];
 
-/// An object as it was.
+/// The order in which objects are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    /// With its Pod Security labels.
+    Namespace,
+    /// ServiceAccounts and Roles.
+    Identity,
+    /// What pods mount and connect to, RoleBindings and NetworkPolicies.
+    Data,
+    /// Quotas, LimitRanges and custom policies. The claims and Secrets before them may be older than they are.
+    Limits,
+    /// Whatever else starts no pods, and so may configure them.
+    Other,
+    Workload,
+    HelmRecord,
+}
+
+/// An object as it was, or its outline.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
     pub(crate) resource: Resource,
@@ -28,8 +46,17 @@ impl fmt::Display for Wanted {
 
 impl Wanted {
     pub(crate) fn new(Item { resource, object, .. }: Item) -> Self {
+        Self::of(resource, object)
+    }
+
+    /// For a look at an item's kind and metadata.
+    pub(crate) fn outline_of(item: &Item) -> Self {
+        Self::of(item.resource.clone(), outline(&item.object).unwrap_or_else(|| item.object.clone()))
+    }
+
+    fn of(plural: String, object: Value) -> Self {
         let [api_version, kind] = ["/apiVersion", "/kind"].map(|field| text(&object, field).to_owned());
-        Self { resource: Resource::owned(api_version, resource, kind), object }
+        Self { resource: Resource::owned(api_version, plural, kind), object }
     }
 
     pub(crate) fn uid(&self) -> &str {
@@ -118,16 +145,30 @@ impl Wanted {
         }
     }
 
-    /// What admission and pods need comes before them; quotas and limits would refuse or change what follows them.
-    pub(crate) fn rank(&self) -> u8 {
+    /// Whether pods that run without it have more rights or resources than they should.
+    pub(crate) fn restricts_pods(&self) -> bool {
+        let (group, kind) = self.kind();
+        matches!((group, kind), ("", "LimitRange" | "ResourceQuota"))
+            || kind.ends_with("NetworkPolicy")
+            || kind == "AuthorizationPolicy"
+    }
+
+    /// Whether it decides what a new pod may do.
+    pub(crate) fn precedes_pods(&self) -> bool {
+        self.restricts_pods() || self.rank() <= Rank::Identity || self.kind().0 == "rbac.authorization.k8s.io"
+    }
+
+    /// The plan raises a custom resource to [`Rank::Workload`] if it had pods or claims.
+    pub(crate) fn rank(&self) -> Rank {
         match self.kind() {
-            _ if self.is_helm_record() => 4,
-            ("", "Namespace") => 0,
-            ("", "ServiceAccount") | ("rbac.authorization.k8s.io", "Role") => 1,
-            ("", "Pod" | "ReplicationController") => 3,
-            ("", "ResourceQuota" | "LimitRange") => 5,
-            ("" | "rbac.authorization.k8s.io" | "networking.k8s.io", _) => 2,
-            _ => 3,
+            _ if self.is_helm_record() => Rank::HelmRecord,
+            ("", "Namespace") => Rank::Namespace,
+            ("", "ServiceAccount") | ("rbac.authorization.k8s.io", "Role") => Rank::Identity,
+            ("", "Pod" | "ReplicationController") | ("apps" | "batch" | "autoscaling", _) => Rank::Workload,
+            ("", "ResourceQuota" | "LimitRange") => Rank::Limits,
+            ("" | "rbac.authorization.k8s.io" | "networking.k8s.io", _) => Rank::Data,
+            _ if self.restricts_pods() => Rank::Limits,
+            _ => Rank::Other,
         }
     }
 }

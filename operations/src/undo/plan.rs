@@ -5,6 +5,8 @@
 //!
 //! Dependents are created before their owners and linked to them afterwards. Otherwise an operator would find its Secret
 //! missing and draw a new password, and a Deployment would lose its ReplicaSets' history.
+//!
+//! An object is whole only while its own step is decided. Everything else reads outlines.
 
 mod claims;
 mod display;
@@ -14,17 +16,19 @@ mod scaling;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use jiff::Timestamp;
-use quorate_reflector::client::text;
+use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
 use super::body::{self, relinked, remove};
 use super::diff;
 use super::facts::Facts;
 use super::mounts::ClaimUsers;
-use super::object::{Wanted, controller, is_deleting, owners, uid};
+use super::object::{Rank, Wanted, controller, is_deleting, owners, uid};
+use super::stash::Stash;
 
 /// Owners are followed so far; a cycle ends there.
 const MAX_DEPTH: usize = 8;
@@ -35,6 +39,7 @@ const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 pub struct Options {
     pub only_deleted: bool,
     pub allow_empty_volumes: bool,
+    pub allow_missing_policies: bool,
     pub allow_newer_namespace: bool,
     pub without_status: bool,
 }
@@ -53,14 +58,14 @@ pub(crate) enum Action {
 }
 
 /// The PersistentVolume that a claim gets back.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct VolumeSource {
     pub(crate) volume: Value,
     /// It is in the trash, or on its way there.
     pub(crate) is_trashed: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) wanted: Wanted,
     pub(crate) action: Action,
@@ -68,10 +73,12 @@ pub(crate) struct Step {
     pub(crate) body: Value,
     /// Fields of the spec that an update leaves as they are.
     pub(crate) kept: Vec<&'static str>,
+    /// The object exists, and `body` has another spec.
+    changes_spec: bool,
     /// If a controller creates the object first, it is updated instead.
     pub(crate) may_overwrite: bool,
     /// Steps with equal values may run at the same time.
-    pub(crate) stage: (u8, usize),
+    pub(crate) stage: (Rank, usize),
     /// Objects of earlier stages, as `KIND/NAME`. If one fails, this step is not tried.
     pub(crate) needs: BTreeSet<String>,
     pub(crate) volume: Option<VolumeSource>,
@@ -80,13 +87,14 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    fn new(wanted: Wanted, order: usize) -> Self {
+    pub(crate) fn new(wanted: Wanted, order: usize) -> Self {
         Self {
             stage: (wanted.rank(), order),
             wanted,
             action: Action::Keep,
             body: Value::Null,
             kept: Vec::new(),
+            changes_spec: false,
             may_overwrite: false,
             needs: BTreeSet::new(),
             volume: None,
@@ -96,6 +104,24 @@ impl Step {
 
     pub(crate) fn writes(&self) -> bool {
         matches!(self.action, Action::Create | Action::Update(_)) || self.volume.is_some()
+    }
+
+    pub(crate) fn starts_pods(&self) -> bool {
+        self.stage.0 == Rank::Workload && self.wanted.is_workload() && self.wanted.kind().1 != "ControllerRevision"
+    }
+
+    pub(crate) fn creates_namespace(&self) -> bool {
+        self.action == Action::Create && self.stage.0 == Rank::Namespace
+    }
+
+    fn stow(mut self, stash: &Stash) -> anyhow::Result<Self> {
+        self.wanted.object = stash.stow(self.wanted.object)?;
+        self.body = stash.stow(self.body)?;
+        Ok(self)
+    }
+
+    pub(crate) fn whole(&self, stash: &Stash) -> anyhow::Result<Self> {
+        Ok(Self { wanted: stash.whole_wanted(&self.wanted)?, body: stash.whole(&self.body)?, ..self.clone() })
     }
 
     fn note(&mut self, note: impl Into<String>) {
@@ -113,6 +139,8 @@ pub struct Plan {
     pub(crate) steps: Vec<Step>,
     /// Today's uid for each former one that has a successor.
     pub(crate) uids: BTreeMap<String, String>,
+    pub(crate) stash: Arc<Stash>,
+    pub(crate) options: Options,
     warnings: Vec<String>,
 }
 
@@ -136,11 +164,11 @@ pub fn plan(facts: &Facts, options: Options, now: Timestamp) -> anyhow::Result<P
     let objects = facts.wanted.iter().filter(|wanted| !wanted.is_helm_record());
     let mut steps = objects.map(|wanted| context.step(wanted)).collect::<anyhow::Result<Vec<_>>>()?;
 
-    claims::amend(&context, &mut steps)?;
+    claims::amend(&context, &mut steps);
     helm::amend(&context, &mut steps, now);
 
     steps.sort_by_key(|step| step.stage);
-    Ok(Plan { steps, uids: context.uids, warnings: facts.warnings.clone() })
+    Ok(Plan { steps, uids: context.uids, stash: Arc::clone(&facts.stash), options, warnings: facts.warnings.clone() })
 }
 
 fn check_namespace(facts: &Facts) -> anyhow::Result<()> {
@@ -153,12 +181,23 @@ fn check_namespace(facts: &Facts) -> anyhow::Result<()> {
     if let Some(namespace) = &facts.live.namespace {
         let is_restored = facts.wanted.iter().any(is_namespace);
         ensure!(namespace.is_some() || is_restored, "the namespace does not exist; create it, or restore it first");
-        ensure!(
-            !namespace.as_ref().is_some_and(is_deleting),
-            "the namespace is still being deleted; wait until it is gone (its conditions name any finalizer that holds it)"
-        );
+        if let Some(deleting) = namespace.as_ref().filter(|namespace| is_deleting(namespace)) {
+            let conditions = items(deleting, "/status/conditions").iter().filter(|it| it["status"] == "True");
+            let causes: Vec<&str> = conditions.map(|condition| text(condition, "/message")).collect();
+            bail!(
+                "the namespace is still being deleted, and takes no new objects; wait until it is gone. If a finalizer's \
+                 controller was deleted too, remove that finalizer from its objects. {}",
+                causes.join("; ")
+            );
+        }
     }
     Ok(())
+}
+
+fn describe_deletion(found: &Value) -> String {
+    let finalizers: Vec<&str> = items(found, "/metadata/finalizers").iter().filter_map(Value::as_str).collect();
+    let cause = if finalizers.is_empty() { String::new() } else { format!(" (finalizers: {})", finalizers.join(", ")) };
+    format!("it is still being deleted{cause}, which cannot be revoked; restore again once it is gone")
 }
 
 struct Context<'a> {
@@ -171,6 +210,8 @@ struct Context<'a> {
     former_users: ClaimUsers<'a>,
     /// Today's users of the claims that were created after the chosen time.
     newer_users: ClaimUsers<'a>,
+    /// The uids of the objects that owned pods or built-in workloads, also through others.
+    workload_owners: BTreeSet<&'a str>,
 }
 
 impl<'a> Context<'a> {
@@ -178,14 +219,18 @@ impl<'a> Context<'a> {
         let owners = facts.live.owners.iter().filter_map(|(former, found)| Some((former, found.as_ref()?)));
         let successors = facts.live.objects.iter().chain(owners).filter(|(_, found)| !is_deleting(found));
 
-        Self {
+        let mut context = Self {
             facts,
             options,
             by_uid: facts.wanted.iter().map(|wanted| (wanted.uid(), wanted)).collect(),
             uids: successors.map(|(former, found)| (former.clone(), uid(found).to_owned())).collect(),
             former_users: facts.former_users(),
             newer_users: scaling::newer_users(facts),
-        }
+            workload_owners: BTreeSet::new(),
+        };
+        let workloads = facts.wanted.iter().filter(|wanted| wanted.rank() == Rank::Workload);
+        context.workload_owners = workloads.flat_map(|it| context.ancestors(it)).map(Wanted::uid).collect();
+        context
     }
 
     fn found(&self, wanted: &Wanted) -> Option<&'a Value> {
@@ -229,9 +274,19 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Whether it can be neither reverted nor created.
+    fn is_stuck(&self, wanted: &Wanted) -> bool {
+        self.found(wanted).is_some_and(is_deleting) || self.facts.live.unreadable.contains_key(wanted.uid())
+    }
+
     fn step(&self, wanted: &Wanted) -> anyhow::Result<Step> {
         let ancestors = self.ancestors(wanted);
         let mut step = Step::new(wanted.clone(), MAX_DEPTH - ancestors.len());
+        let has_claims = !self.former_users.claims_of(wanted.uid()).is_empty();
+        if wanted.is_custom() && (has_claims || self.workload_owners.contains(wanted.uid())) {
+            step.stage.0 = Rank::Workload;
+        }
+
         // A controller that creates a claim's owner again would give it an empty claim.
         let inherited =
             || ancestors.iter().find_map(|owner| self.skips(owner).filter(|_| !wanted.is_claim() || owner.runs_once()));
@@ -240,22 +295,37 @@ impl<'a> Context<'a> {
             return Ok(step);
         }
 
-        claims::drop_deleting_owners(self, &mut step);
-        match self.found(wanted) {
-            Some(found) => {
-                ensure!(!is_deleting(found), "{wanted} is still being deleted; wait until it is gone");
-                self.revert(&mut step, found);
-            }
-            None => self.create(&mut step, wanted),
+        let stash = &self.facts.stash;
+        let found = self.found(wanted).map(|found| stash.whole(found)).transpose()?;
+        if self.is_stuck(wanted) {
+            step.hold(match self.facts.live.unreadable.get(wanted.uid()) {
+                Some(why) => format!("today's object cannot be read: {why}"),
+                None => describe_deletion(&found.unwrap_or_default()),
+            });
+            return Ok(step);
         }
-        scaling::check(self, &mut step)?;
-        Ok(step)
+
+        step.wanted = stash.whole_wanted(wanted)?;
+        claims::drop_deleting_owners(self, &mut step);
+        match &found {
+            Some(found) => self.revert(&mut step, found),
+            None => self.create(&mut step, wanted)?,
+        }
+        step.changes_spec = found.as_ref().is_some_and(|found| found["spec"] != step.body["spec"]);
+        scaling::check(self, &mut step, found.as_ref());
+
+        // The owner's finalizer would delete it again, and with a claim its data.
+        if let Some(owner) = ancestors.iter().find(|owner| step.writes() && self.is_stuck(owner)) {
+            step.hold(format!("its owner {owner} is held back"));
+        }
+        step.stow(stash)
     }
 
-    fn create(&self, step: &mut Step, wanted: &Wanted) {
-        let last = self.facts.later.last(wanted);
+    /// `step` is whole, and `wanted` its outline.
+    fn create(&self, step: &mut Step, wanted: &Wanted) -> anyhow::Result<()> {
+        let last = || self.facts.stash.whole(self.facts.later.last(wanted));
         if wanted.records_leader(&wanted.object) {
-            step.wanted.object = last.clone();
+            step.wanted.object = last()?;
         }
         step.action = Action::Create;
         step.body = body::as_new(&step.wanted);
@@ -276,12 +346,13 @@ impl<'a> Context<'a> {
         }
 
         match wanted.kind() {
-            ("", "Secret") if wanted.object["type"] == TOKEN_TYPE => step.note("it gets a new token"),
+            ("", "Secret") if step.body["type"] == TOKEN_TYPE => step.note("it gets a new token"),
             ("", "PersistentVolume") => claims::check_volume(step),
-            _ if wanted.runs_once() => self.check_rerun(step, last),
-            _ if wanted.is_custom() => self.set_status(step, last),
+            _ if wanted.runs_once() => self.check_rerun(step, &last()?),
+            _ if wanted.is_custom() => self.set_status(step, &last()?),
             _ => {}
         }
+        Ok(())
     }
 
     fn check_rerun(&self, step: &mut Step, last: &Value) {
@@ -310,7 +381,9 @@ impl<'a> Context<'a> {
         if !last["status"].is_null() {
             step.body["status"] = body::status_for_new(&step.wanted.object, last);
         }
-        if !self.facts.later.shows_end(&step.wanted) {
+        if self.facts.lacks_later && !last["status"].is_null() && !self.is_named(&step.wanted) {
+            step.hold("its last status cannot be read, so its operator might repeat later work; to restore it anyway, name it");
+        } else if !self.facts.later.shows_end(&step.wanted) {
             step.note("the history does not show its last status, so its operator may repeat later work");
         }
     }

@@ -2,11 +2,14 @@
 //!
 //! `?group=&resource=&namespace=&name=` names one object, and `?namespace=` alone a namespace with all that was in it.
 //! `at=TIME` asks for the state at that time, and `since=TIME` for that and the later versions. Of a namespace these
-//! are summarised, and `volumes=true` adds the PersistentVolumes.
+//! are summarised, and `volumes=true` adds the PersistentVolumes. A namespace's Events are left out.
 //!
 //! The caller needs the path, and gets only objects that it may read today. An earlier namespace of the same name may have
 //! been another tenant's, so its objects need the right in all namespaces. The answer can take minutes, so it starts at once
 //! with white space and reports a failure in its field `error`.
+//!
+//! The answer is one JSON object, which is streamed from the disk. So that a client can stream it too, the first line ends
+//! with the `[` of `items`, each item has a line, and the last line begins with `]`.
 
 mod tenure;
 
@@ -22,7 +25,7 @@ use http::{HeaderValue, Method, Response};
 use jiff::Timestamp;
 use quorate_api::quorate::routes::HISTORY_PATH;
 use quorate_api::status::Status;
-use quorate_apiserver_outbound::body::{Body, BodySender};
+use quorate_apiserver_outbound::body::{Body, BodySender, Gone};
 use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::call::Call;
@@ -32,7 +35,7 @@ use quorate_apiserver_server::server::Server;
 use quorate_apiserver_server::verb::not_allowed;
 use quorate_apiserver_storage::{Home, Stored};
 use quorate_env::{KeyedSemaphore, blocking};
-use quorate_raft_store::backup::Version;
+use quorate_raft_store::Revision;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -46,10 +49,12 @@ const VOLUMES: &str = "persistentvolumes";
 pub const DELETION_MARKER: &str = r#""deletionTimestamp":""#;
 /// The option of a create that keeps the status of a custom resource, so that its operator never sees it without one.
 pub const RESTORE_STATUS: &str = "restoreStatus";
-/// Answers that are being made or sent. Each can take hundreds of megabytes.
+/// Answers that are being made or sent. Each keeps a copy of its objects on the disk.
 const ANSWERS_MAX: usize = 2;
 /// For making and reading an answer: a client that reads nothing must not keep its permit.
 const ANSWER_LIMIT: Duration = Duration::from_hours(1);
+/// The items of an answer are read and sent in pieces of about this size.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// What the backups are asked.
 #[derive(Clone, Debug)]
@@ -61,6 +66,34 @@ pub struct Question {
     pub with_changes: bool,
     /// If set, a summary of the changes is enough, without the keys of these patterns.
     pub summary_except: Option<Vec<String>>,
+}
+
+/// Reads a value from the disk, and so blocks its thread.
+pub type ReadValue = Arc<dyn Fn() -> Result<Bytes, String> + Send + Sync>;
+
+/// A key's value in a snapshot, or a change of it.
+#[derive(Clone)]
+pub struct Version {
+    pub key: Bytes,
+    /// None if the key was deleted.
+    pub value: Option<ReadValue>,
+    pub revision: Revision,
+    /// None for what a snapshot has.
+    pub at: Option<Timestamp>,
+}
+
+impl std::fmt::Debug for Version {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Version").field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
+impl Version {
+    /// Blocks its thread.
+    fn stored(&self) -> Result<Option<Stored>, String> {
+        let Some(read) = &self.value else { return Ok(None) };
+        Stored::from_parts(self.key.clone(), read()?, self.revision).map(Some).map_err(|error| error.to_string())
+    }
 }
 
 /// The time from which on the backups could answer, and the versions; or why they cannot.
@@ -102,6 +135,13 @@ struct Named {
     resource: String,
     name: String,
     key: Bytes,
+}
+
+/// An answer before its values are read.
+struct Shown {
+    from: Timestamp,
+    is_complete: bool,
+    versions: Vec<Version>,
 }
 
 /// How far back the caller's rights to one resource reach.
@@ -151,9 +191,11 @@ pub(crate) async fn handle(source: Option<&Source>, call: &Call) -> Result<Respo
     }
     let pattern = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
     let patterns = keys.iter().map(pattern).collect();
-    let summary_except = (is_namespace && !since.is_empty()).then(|| {
-        let homes = [Home::new("", "events"), Home::new("coordination.k8s.io", "leases")];
-        homes.iter().map(|home| pattern(&home.object(namespace, ANY))).collect()
+    let summary_except = is_namespace.then(|| {
+        // A Lease may own objects, so it is part of the state at one time.
+        let leases = (!since.is_empty()).then(|| Home::new("coordination.k8s.io", "leases"));
+        let homes = leases.into_iter().chain([Home::new("", "events")]);
+        homes.map(|home| pattern(&home.object(namespace, ANY))).collect()
     });
     let share = super::tenant_share(call, &source.tenant_shares).await?;
     let permit = source
@@ -187,21 +229,60 @@ pub(crate) async fn keeps_status(call: &Call) -> Result<bool, Status> {
 }
 
 async fn send(
-    mut answer: BoxFuture<'static, Result<String, String>>,
+    mut answer: BoxFuture<'static, Result<Shown, String>>,
     sender: BodySender,
     permits: [OwnedSemaphorePermit; 2],
     clock: quorate_env::Clock,
 ) {
     let answer = loop {
         match clock.timeout(KEEP_ALIVE, &mut answer).await {
-            Ok(answer) => break answer.unwrap_or_else(|error| json!({"error": error}).to_string()),
+            Ok(answer) => break answer,
             Err(_elapsed) if sender.send(Bytes::from_static(b"\n")).await.is_ok() => {}
             Err(_elapsed) => return,
         }
     };
-    if sender.send(memory::attach(Bytes::from(answer), permits)).await.is_ok() {
+
+    let last = match answer {
+        Err(error) => json!({"error": error}).to_string(),
+        Ok(shown) => match send_items(shown, &sender).await {
+            Ok(Ok(())) => "\n]}\n".to_owned(),
+            Ok(Err(error)) => format!("\n],\"error\":{}}}\n", json!(error)),
+            Err(Gone) => return,
+        },
+    };
+    if sender.send(memory::attach(Bytes::from(last), permits)).await.is_ok() {
         sender.end();
     }
+}
+
+/// All but the last line. The inner error says why an item cannot be read.
+async fn send_items(
+    Shown { from, is_complete, versions }: Shown,
+    sender: &BodySender,
+) -> Result<Result<(), String>, Gone> {
+    sender.send(format!(r#"{{"from":"{from}","complete":{is_complete},"items":["#)).await?;
+
+    let mut rest = versions.into_iter().enumerate();
+    while rest.len() > 0 {
+        let piece;
+        (piece, rest) = blocking(move || (next_piece(&mut rest), rest)).await;
+        match piece {
+            Ok(piece) => sender.send(piece).await?,
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    Ok(Ok(()))
+}
+
+fn next_piece(versions: &mut impl Iterator<Item = (usize, Version)>) -> Result<Vec<u8>, String> {
+    let mut piece = Vec::new();
+    while piece.len() < PIECE_BYTES
+        && let Some((index, version)) = versions.next()
+    {
+        piece.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });
+        serde_json::to_writer(&mut piece, &item(&version)?).map_err(|error| error.to_string())?;
+    }
+    Ok(piece)
 }
 
 /// The group and the resource of an object's key; none for the server's own records.
@@ -212,7 +293,7 @@ fn resource_of(key: &[u8]) -> Option<(String, String)> {
 }
 
 impl Asked {
-    async fn answer(&self, server: &Server, (from, versions): (Timestamp, Vec<Version>)) -> Result<String, String> {
+    async fn answer(&self, server: &Server, (from, versions): (Timestamp, Vec<Version>)) -> Result<Shown, String> {
         let is_asked = |version: &&Version| self.object.as_ref().is_none_or(|object| object.key == version.key);
         let resources: BTreeSet<_> = versions.iter().filter(is_asked).filter_map(|own| resource_of(&own.key)).collect();
         let mut reaches = BTreeMap::new();
@@ -233,23 +314,13 @@ impl Asked {
         let is_complete = overall == Reach::Everything || (overall == Reach::PresentNamespace && since.is_some());
 
         let mut tenure = Tenure::since(since);
-        let shown = versions.into_iter().filter(|version| is_asked(&version)).filter_map(|version| {
-            let resource = resource_of(&version.key)?;
-            let is_shown = match reaches.get(&resource)? {
-                Reach::Nothing => false,
-                Reach::PresentNamespace => tenure.includes(&version),
-                Reach::Everything => true,
-            };
-            is_shown.then_some((resource, version))
-        });
-        let shown: Vec<_> = shown.collect();
-
-        blocking(move || {
-            let items = shown.into_iter().map(|(resource, version)| Ok(item(resource, version)?.to_string()));
-            let items = items.collect::<Result<Vec<_>, String>>()?.join(",");
-            Ok(format!(r#"{{"from":"{from}","complete":{is_complete},"items":[{items}]}}"#))
-        })
-        .await
+        let is_shown = |version: &Version| match resource_of(&version.key).and_then(|resource| reaches.get(&resource)) {
+            None | Some(Reach::Nothing) => false,
+            Some(Reach::PresentNamespace) => tenure.includes(version),
+            Some(Reach::Everything) => true,
+        };
+        let versions = versions.into_iter().filter(|version| is_asked(&version)).filter(is_shown).collect();
+        Ok(Shown { from, is_complete, versions })
     }
 
     async fn reach(&self, server: &Server, group: &str, resource: &str) -> Reach {
@@ -275,14 +346,14 @@ impl Asked {
     }
 }
 
-fn item(
-    (group, resource): (String, String),
-    Version { key, value, revision, at, .. }: Version,
-) -> Result<Value, String> {
-    let name = String::from_utf8_lossy(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default()).into_owned();
-    let object = value.map(|value| Stored::from_parts(key, value, revision)?.body_as::<Value>()).transpose();
-    let object = object.map_err(|error| error.to_string())?;
-    Ok(
-        json!({"group": group, "resource": resource, "name": name, "revision": revision.0, "time": at.map(|at| at.to_string()), "object": object}),
-    )
+fn item(version: &Version) -> Result<Value, String> {
+    let (group, resource) = resource_of(&version.key).unwrap_or_default();
+    let name = String::from_utf8_lossy(version.key.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
+    let time = version.at.map(|at| at.to_string());
+    let object = version.stored()?.map(|stored| stored.body_as::<Value>()).transpose();
+
+    let mut item =
+        json!({"group": group, "resource": resource, "name": name, "revision": version.revision.0, "time": time});
+    item["object"] = object.map_err(|error| error.to_string())?.unwrap_or_default();
+    Ok(item)
 }

@@ -10,7 +10,8 @@ use jiff::Timestamp;
 use quorate_apiserver_pki::identity::{Identity, MASTERS};
 use quorate_env::{Env, Random};
 use quorate_operations::undo::kinds::Kinds;
-use quorate_operations::undo::past::{History, Item, Past, Subject, When};
+use quorate_operations::undo::past::{History, Item, Keep, Past, Subject, When};
+use quorate_operations::undo::stash::Stash;
 use quorate_operations::undo::{apply, facts, plan};
 use quorate_reflector::client::Client;
 use serde_json::Value;
@@ -80,11 +81,13 @@ async fn delete_and_undo(users: &Users<'_>, resource: &str, manifest: &Value, ra
 
 async fn undo(client: &Client, log: &Log<'_>) -> anyhow::Result<()> {
     let kinds = Kinds::discover(client).await?;
-    let facts = facts::read(client, log, &kinds, &Subject::namespace(NAMESPACE), Timestamp::UNIX_EPOCH).await?;
+    let facts =
+        facts::read(client, log, &kinds, &Subject::namespace(NAMESPACE), Timestamp::UNIX_EPOCH, Stash::default())
+            .await?;
     let plan = plan::plan(&facts, plan::Options::default(), client.env().clock.wall())?;
     ensure!(plan.held() == 0, "{plan}");
 
-    let outcome = apply::run(client, plan).await;
+    let outcome = apply::run(client, plan, &|_waiting| {}).await;
     ensure!(outcome.failures.is_empty(), "{:?}", outcome.failures);
     Ok(())
 }
@@ -96,7 +99,7 @@ struct Log<'a> {
 }
 
 impl History for Log<'_> {
-    fn ask<'a>(&'a self, subject: &'a Subject, when: When) -> BoxFuture<'a, anyhow::Result<Past>> {
+    fn ask<'a>(&'a self, subject: &'a Subject, when: When, keep: Keep<'a>) -> BoxFuture<'a, anyhow::Result<Past>> {
         let cluster = self.context.recorder.cluster(self.cluster);
         let mut changes =
             cluster.log.iter().filter(|change| change.key.split('/').any(|part| part == subject.namespace));
@@ -110,8 +113,10 @@ impl History for Log<'_> {
         }
 
         let later = changes.filter(|_| matches!(when, When::Since(_)));
-        let items = state.into_values().chain(later).filter_map(item).collect();
-        std::future::ready(Ok(Past { from: Timestamp::UNIX_EPOCH.to_string(), complete: true, items })).boxed()
+        let items = state.into_values().chain(later).filter_map(item).filter_map(|item| keep(item).transpose());
+        let items = items.collect::<anyhow::Result<_>>();
+        std::future::ready(items.map(|items| Past { from: Timestamp::UNIX_EPOCH.to_string(), complete: true, items }))
+            .boxed()
     }
 }
 

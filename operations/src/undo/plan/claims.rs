@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::ensure;
 use quorate_api::quorate::volumes::volume::{BACKUPS, TRASH_SECONDS};
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
@@ -60,11 +59,18 @@ pub(super) fn drop_deleting_owners(context: &Context<'_>, step: &mut Step) {
     step.wanted.object["metadata"]["ownerReferences"] = kept.into();
 }
 
-pub(super) fn amend(context: &Context<'_>, steps: &mut [Step]) -> anyhow::Result<()> {
+pub(super) fn amend(context: &Context<'_>, steps: &mut [Step]) {
     let mut without_data = BTreeSet::new();
+    let mut stuck = BTreeSet::new();
     for step in steps.iter_mut().filter(|step| step.wanted.is_claim() && !matches!(step.action, Action::Skip(_))) {
         let claim = context.by_uid[step.wanted.uid()];
-        ensure!(!is_garbage(context, claim), "{claim} is about to be deleted with its owner; wait until it is gone");
+        if step.action != Action::Hold && is_garbage(context, claim) {
+            step.hold("it is about to be deleted with its owner; restore again once it is gone");
+        }
+        if step.action == Action::Hold {
+            stuck.insert(claim.name());
+            continue;
+        }
 
         if let Some(volume) = context.facts.detached_volume(claim)
             && !attach(context, step, volume)
@@ -75,8 +81,8 @@ pub(super) fn amend(context: &Context<'_>, steps: &mut [Step]) -> anyhow::Result
     }
 
     order_after_data(context, steps);
+    hold_users(context, steps, &stuck);
     hold_workloads(context, steps, &without_data);
-    Ok(())
 }
 
 /// Whether the claim exists only because its controller or the garbage collector has not got to it yet.
@@ -232,11 +238,28 @@ fn order_after_data(context: &Context<'_>, steps: &mut [Step]) {
             secrets.entry(owner.uid()).or_default().push(secret.to_string());
         }
     }
+    let held: BTreeSet<String> =
+        steps.iter().filter(|it| it.action == Action::Hold).map(|it| it.wanted.to_string()).collect();
 
     for step in steps.iter_mut().filter(|step| step.wanted.is_workload()) {
         let claims = context.former_users.claims_of(step.wanted.uid());
         step.needs.extend(claims.iter().map(|claim| format!("persistentvolumeclaim/{claim}")));
-        step.needs.extend(secrets.remove(step.wanted.uid()).unwrap_or_default());
+
+        let own = secrets.remove(step.wanted.uid()).unwrap_or_default();
+        if let Some(secret) = own.iter().find(|secret| step.action == Action::Create && held.contains(*secret)) {
+            step.hold(format!("it needs {secret}, which is held back"));
+        }
+        step.needs.extend(own);
+    }
+}
+
+/// Even an update is held back: the pods that it replaces may be all that keeps a deleted claim in existence.
+fn hold_users(context: &Context<'_>, steps: &mut [Step], stuck: &BTreeSet<&str>) {
+    for step in steps.iter_mut().filter(|step| step.action == Action::Create || step.changes_spec) {
+        let claims = context.former_users.claims_of(step.wanted.uid());
+        if let Some(claim) = claims.intersection(stuck).next().filter(|_| step.writes() && step.wanted.is_workload()) {
+            step.hold(format!("it needs persistentvolumeclaim/{claim}, which is held back"));
+        }
     }
 }
 
@@ -248,9 +271,7 @@ fn hold_workloads(context: &Context<'_>, steps: &mut [Step], without_data: &BTre
         let found = context.found(&step.wanted);
         let mut lacking = &context.former_users.claims_of(step.wanted.uid()) & without_data;
         match found {
-            Some(found) if step.wanted.is_custom() => {
-                lacking.retain(|claim| !exists(claim) && found["spec"] != step.body["spec"]);
-            }
+            Some(_) if step.wanted.is_custom() => lacking.retain(|claim| !exists(claim) && step.changes_spec),
             Some(found) => lacking = &mounted(&step.body, without_data) - &mounted(found, without_data),
             None => {}
         }

@@ -53,6 +53,7 @@ fn releases(objects: &[Wanted]) -> BTreeMap<&str, Vec<&Wanted>> {
 }
 
 pub(super) fn amend(context: &Context<'_>, steps: &mut Vec<Step>, now: Timestamp) {
+    let stash = &context.facts.stash;
     let former = releases(&context.facts.wanted);
     let today = releases(&context.facts.live.helm_records);
 
@@ -66,7 +67,7 @@ pub(super) fn amend(context: &Context<'_>, steps: &mut Vec<Step>, now: Timestamp
 
     for (name, records) in &former {
         let planned = match today.get(name) {
-            None => records.iter().map(|record| recreate(record)).collect(),
+            None => records.iter().map(|record| recreate(&stash.whole_wanted(record)?)?.stow(stash)).collect(),
             Some(live) => roll_back(context, records, live, now),
         };
         let mut planned = planned.unwrap_or_else(|error| {
@@ -111,15 +112,17 @@ fn roll_back(context: &Context<'_>, former: &[&Wanted], live: &[&Wanted], now: T
     };
     let mut steps: Vec<Step> = former.iter().map(skip).collect();
 
-    let former_last = former[former.len() - 1];
-    let live_last = live[live.len() - 1];
+    let stash = &context.facts.stash;
+    let former_last = &stash.whole_wanted(former[former.len() - 1])?;
+    let live_last = &stash.whole_wanted(live[live.len() - 1])?;
     let mut deployed: Vec<&Wanted> = live.iter().copied().filter(|record| is_deployed(record)).collect();
     let reverts_objects = !context.options.only_deleted && context.facts.named.is_none();
     if former_last.object["data"] == live_last.object["data"] || !(reverts_objects || deployed.is_empty()) {
         return Ok(steps);
     }
     // Without a deployed revision, the objects are those of an installation that had not succeeded.
-    let target = former.iter().copied().rfind(|record| is_deployed(record)).unwrap_or(former_last);
+    let target =
+        &stash.whole_wanted(former.iter().copied().rfind(|record| is_deployed(record)).unwrap_or(former_last))?;
     if label(target, "status").starts_with("uninstall") {
         return Ok(steps);
     }
@@ -149,16 +152,14 @@ fn roll_back(context: &Context<'_>, former: &[&Wanted], live: &[&Wanted], now: T
             "Helm gets revision {number} as a rollback to {}; no hook runs, and objects that later revisions added stay",
             revision(target)
         ));
-        steps.push(step);
+        steps.push(step.stow(stash)?);
     }
 
     for record in deployed {
         let action = Action::Update(vec![format!("~ status: {DEPLOYED} -> superseded")]);
-        steps.push(Step {
-            action,
-            needs: needs.clone(),
-            ..Step::new(encode(record, decode(record)?, "superseded")?, 1)
-        });
+        let record = &stash.whole_wanted(record)?;
+        let step = Step::new(encode(record, decode(record)?, "superseded")?, 1);
+        steps.push(Step { action, needs: needs.clone(), ..step }.stow(stash)?);
     }
     Ok(steps)
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
 use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
@@ -66,28 +65,24 @@ pub(super) fn keep_fields(context: &Context<'_>, step: &mut Step, found: &Value)
 }
 
 /// Amends or holds back a write after which a controller may delete claims.
-pub(super) fn check(context: &Context<'_>, step: &mut Step) -> anyhow::Result<()> {
-    let found = context.found(&step.wanted);
-    if !step.writes() || found.is_some_and(|found| found["spec"] == step.body["spec"]) {
-        return Ok(());
+pub(super) fn check(context: &Context<'_>, step: &mut Step, found: Option<&Value>) {
+    if !step.writes() || (found.is_some() && !step.changes_spec) {
+        return;
     }
 
     match found {
         Some(found) if step.wanted.is_stateful_set() => {
             let is_shrinking = found["status"]["observedGeneration"] != found["metadata"]["generation"]
                 || found["status"]["replicas"].as_u64() > found["spec"]["replicas"].as_u64();
-            ensure!(
-                !(is_shrinking && deletes_claims(found, "whenScaled") && has_other_ordinals(&step.body, found)),
-                "{} is still scaling down and deleting claims; wait until they are gone",
-                step.wanted
-            );
+            if is_shrinking && deletes_claims(found, "whenScaled") && has_other_ordinals(&step.body, found) {
+                step.hold("it is still scaling down and deleting claims; restore again once they are gone");
+            }
         }
         None if step.wanted.is_stateful_set() => check_new_set(context, step),
         Some(found) if step.wanted.is_custom() => check_operator(context, step, found),
         _ if step.wanted.kind() == ("autoscaling", "HorizontalPodAutoscaler") => check_autoscaler(context, step),
         _ => {}
     }
-    Ok(())
 }
 
 /// A new set adopts the pods that an orphaning deletion has left, and scales away those beyond its replicas.

@@ -57,14 +57,17 @@ fn database() -> Wanted {
 
 fn facts(former: &[Wanted], today: &[Wanted]) -> Facts {
     let of_kind = |kind: &str| today.iter().filter(|it| it.kind().1 == kind).map(|it| it.object.clone()).collect();
-    let mut facts = Facts { wanted: former.to_vec(), ..Facts::default() };
+    let mut facts = Facts::default();
+    let stow = |it: &Wanted| Wanted { object: facts.stash.stow(it.object.clone()).unwrap(), ..it.clone() };
+    let outlines: Vec<Wanted> = today.iter().map(stow).collect();
+    facts.wanted = former.iter().map(stow).collect();
     let live = &mut facts.live;
 
-    live.objects = today.iter().map(|it| (it.name().to_owned(), it.object.clone())).collect();
+    live.objects = outlines.iter().map(|it| (it.name().to_owned(), it.object.clone())).collect();
     live.claims = Some(of_kind("PersistentVolumeClaim"));
     live.stateful_sets = of_kind("StatefulSet");
     live.autoscalers = of_kind("HorizontalPodAutoscaler");
-    live.helm_records = today.to_vec();
+    live.helm_records = outlines;
     live.volumes.insert("v".to_owned(), live.objects.get("v").cloned());
     facts
 }
@@ -80,7 +83,7 @@ impl Facts {
                 name: of.name().to_owned(),
                 revision,
                 time: Some("t".to_owned()),
-                object,
+                object: self.stash.stow(object).unwrap(),
             }]);
         }
         self
@@ -93,8 +96,10 @@ impl Facts {
         self
     }
 
+    /// With whole steps.
     fn plan_with(&self, options: Options) -> Plan {
-        plan(self, options, Timestamp::UNIX_EPOCH).unwrap()
+        let plan = plan(self, options, Timestamp::UNIX_EPOCH).unwrap();
+        Plan { steps: plan.steps.iter().map(|step| step.whole(&self.stash).unwrap()).collect(), ..plan }
     }
 
     fn plan(&self) -> Plan {
@@ -140,8 +145,28 @@ fn dependents_come_first_and_nothing_runs_twice() {
     ];
 
     let plan = facts(&all, &[]).plan();
-    assert_eq!(plan.actions(), "create password, create set, create web, create quota");
+    assert_eq!(plan.actions(), "create password, create quota, create set, create web");
     assert!(plan.steps.iter().all(|step| owners(&step.body).is_empty()), "the collector would delete it");
+}
+
+#[test]
+fn whatever_may_govern_pods_comes_before_them() {
+    let all = [
+        database(),
+        object("apps/v1", "StatefulSet", "db", json!({})).owned_by(&database()),
+        object("v1", "Pod", "pod", json!({})).with("spec.restartPolicy", "Always"),
+        object("example.com/v1", "Sidecar", "sidecar", json!({})),
+        object("policy/v1", "PodDisruptionBudget", "budget", json!({})),
+        object("example.com/v1", "MeshNetworkPolicy", "mesh", json!({})),
+        object("v1", "LimitRange", "limits", json!({})),
+        object("networking.k8s.io/v1", "NetworkPolicy", "deny", json!({})),
+        object("rbac.authorization.k8s.io/v1", "RoleBinding", "binding", json!({})),
+        object("v1", "ServiceAccount", "account", json!({})),
+        namespace(),
+    ];
+
+    let order = facts(&all, &[]).plan().actions().replace("create ", "");
+    assert_eq!(order, "n, account, deny, binding, mesh, limits, sidecar, budget, db, orders, pod");
 }
 
 #[test]
@@ -159,9 +184,8 @@ fn nothing_comes_back_in_a_state_that_gets_it_deleted() {
 }
 
 #[test]
-fn what_is_still_being_deleted_is_waited_for() {
+fn a_namespace_that_is_still_being_deleted_is_waited_for() {
     let deleting = |wanted: Wanted| wanted.with("metadata.deletionTimestamp", "t");
-    assert!(facts(&[claim("c")], &[deleting(claim("c"))]).refusal().starts_with("persistentvolumeclaim/c is still"));
     assert!(facts(&[deleting(namespace())], &[]).refusal().ends_with("choose a time before t"));
 
     for (today, wanted) in [(Some(deleting(namespace()).object), "wait until"), (None, "does not exist")] {
@@ -169,11 +193,46 @@ fn what_is_still_being_deleted_is_waited_for() {
         facts.live.namespace = Some(today);
         assert!(facts.refusal().contains(wanted));
     }
+}
 
-    let owned = claim("data-db-0").owned_by(&set(1, "Retain"));
-    assert!(facts(&[set(1, "Retain"), owned.clone()], &[owned]).refusal().contains("about to be deleted"));
-    let shrinking = set(1, "Delete").with("status.replicas", 2);
-    assert!(facts(&[set(2, "Delete")], &[shrinking]).refusal().contains("still scaling down"));
+#[test]
+fn a_stuck_object_holds_back_only_what_depends_on_it() {
+    let deleting = |wanted: &Wanted| wanted.with("metadata.deletionTimestamp", "t");
+    let map = object("v1", "ConfigMap", "map", json!({}));
+    let secret = object("v1", "Secret", "password", json!({})).owned_by(&database());
+    let (db, data) = (set(1, "Retain"), claim("data-db-0"));
+    let volumes = json!([{"persistentVolumeClaim": {"claimName": "data-db-0"}}]);
+    let web = object("apps/v1", "Deployment", "web", json!({})).with("spec.template.spec.volumes", volumes);
+    let cases = [
+        (vec![map.clone(), database()], vec![deleting(&map)], "hold map, create orders"),
+        (vec![secret.clone(), database()], vec![deleting(&secret)], "hold password, hold orders"),
+        (vec![secret, database()], vec![deleting(&database())], "hold password, hold orders"),
+        (vec![data.clone(), db.clone()], vec![deleting(&data)], "hold data-db-0, hold db"),
+        (
+            vec![data.clone(), web.clone()],
+            vec![deleting(&data), web.with("spec.paused", true)],
+            "hold data-db-0, hold web",
+        ),
+        (vec![data.owned_by(&db), db.clone()], vec![data.owned_by(&db)], "hold data-db-0, hold db"),
+        (vec![set(2, "Delete")], vec![set(1, "Delete").with("status.replicas", 2)], "hold db"),
+    ];
+    for (mut former, today, wanted) in cases {
+        former.push(object("v1", "ServiceAccount", "other", json!({})));
+        let plan = facts(&former, &today).plan_with(Options { allow_empty_volumes: true, ..Options::default() });
+        assert_eq!(plan.actions(), format!("create other, {wanted}"), "{today:?}");
+    }
+
+    let mut unreadable = facts(&[map, database()], &[]);
+    unreadable.live.unreadable.insert("orders".to_owned(), "its conversion webhook is down".to_owned());
+    assert_eq!(unreadable.plan().actions(), "create map, hold orders");
+}
+
+#[test]
+fn a_status_that_may_be_stale_is_restored_only_by_name() {
+    let stale = || Facts { lacks_later: true, ..facts(&[database().with("status.phase", "Seeding")], &[]) };
+
+    assert_eq!(stale().plan().actions(), "hold orders");
+    assert_eq!(stale().named().plan().actions(), "create orders");
 }
 
 #[test]

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_apiserver_server::server::Server;
 use quorate_apiserver_storage::{Home, Stored};
-use quorate_raft_store::backup::Version;
+use quorate_env::blocking;
 use quorate_raft_store::{Consistency, KeyValue, Revision};
+
+use super::Version;
 
 /// Picks the versions of today's namespace. Those of one key must come oldest first.
 pub(super) struct Tenure {
@@ -40,18 +42,18 @@ pub(super) fn namespace_key(namespace: &str) -> Bytes {
 pub(super) async fn begin(server: &Server, namespace: &str, versions: &[Version]) -> Result<Option<Revision>, String> {
     let read = server.storage().store().get(namespace_key(namespace), Consistency::Linearizable).await;
     let (present, _revision) = read.map_err(|error| error.to_string())?;
+    let Some(present) = present else { return Ok(None) };
 
-    present.map_or(Ok(None), |present| begin_of(&present, versions))
+    let own: Vec<Version> = versions.iter().filter(|version| version.key == present.key).cloned().collect();
+    blocking(move || begin_of(&present, &own)).await
 }
 
 fn begin_of(present: &KeyValue, versions: &[Version]) -> Result<Option<Revision>, String> {
     let today = Stored::open(present).map_err(|error| error.to_string())?;
     let mut begin = None;
 
-    for version in versions.iter().filter(|version| version.key == present.key) {
-        let Some(value) = version.value.clone() else { continue };
-        let then =
-            Stored::from_parts(version.key.clone(), value, version.revision).map_err(|error| error.to_string())?;
+    for version in versions {
+        let Some(then) = version.stored()? else { continue };
 
         if then.uid() == today.uid() {
             begin = Some(present.create_revision);
