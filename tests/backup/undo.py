@@ -3,13 +3,16 @@
 import base64
 import json
 import os
+import ssl
 import sys
 import tempfile
+import threading
 import time
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -273,8 +276,8 @@ def helm_release(shop: Namespace) -> None:
 
 
 def policies_first(shop: Namespace) -> None:
-    shop.create("v1", "LimitRange", "defaults", {"limits": [{"type": "Container", "default": {"memory": "64Mi"}}]})
     shop.create("v1", "Pod", "web", {"terminationGracePeriodSeconds": 0, "containers": [SLEEPER]})
+    shop.create("v1", "LimitRange", "defaults", {"limits": [{"type": "Container", "default": {"memory": "64Mi"}}]})
     shop.create("v1", "ResourceQuota", "pods", {"hard": {"pods": "1"}})
     tenant = shop.tenant("pods")
     before = now()
@@ -301,6 +304,61 @@ def tightened_quota(shop: Namespace) -> None:
 
     shop.restore(before)
     assert shop.get("secret/password")
+
+
+def stuck_object(shop: Namespace) -> None:
+    for name in ("managed", "prices"):
+        shop.kubectl("create", "configmap", name)
+    shop.patch("configmap/managed", {"metadata": {"finalizers": ["example.com/cleanup"]}})
+    before = now()
+    shop.kubectl("delete", "configmap", "managed", "prices", "--wait=false")
+
+    assert "configmap/managed: it is still being deleted (finalizers: example.com/cleanup)" in shop.restore(before, status=1)
+    assert shop.get("configmap/prices")
+
+
+class Admit(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        body = json.dumps(review | {"response": {"uid": review["request"]["uid"], "allowed": True}}).encode()
+        self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+
+def own_webhook(shop: Namespace) -> None:
+    """The webhook checks a policy that governs its own pod. That pod has the node's address, where this process answers for it."""
+    run("openssl", "req", "-x509", "-newkey=rsa:2048", "-nodes", "-keyout=key", "-out=crt", "-subj=/CN=admit",
+        f"-addext=subjectAltName=DNS:admit.{shop.name}.svc")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain("crt", "key")
+    server = ThreadingHTTPServer((ADDRESS, 8443), Admit)
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    for name in ("admit", "web"):
+        pod = {"hostNetwork": name == "admit", "terminationGracePeriodSeconds": 0, "containers": [SLEEPER]}
+        shop.create("apps/v1", "Deployment", name, {"selector": {"matchLabels": {"app": name}}, "template": {"metadata": {"labels": {"app": name}}, "spec": pod}})
+    shop.create("v1", "Service", "admit", {"selector": {"app": "admit"}, "ports": [{"port": 443, "targetPort": 8443}]})
+    shop.kubectl("create", "-f-", stdin=json.dumps({
+        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration", "metadata": {"name": "admit"},
+        "webhooks": [{
+            "name": "admit.example.com", "admissionReviewVersions": ["v1"], "sideEffects": "None",
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": shop.name}},
+            "clientConfig": {"service": {"namespace": shop.name, "name": "admit"}, "caBundle": base64.b64encode(Path("crt").read_bytes()).decode()},
+            "rules": [{"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE"], "resources": ["limitranges"]}],
+        }],
+    }))
+
+    def create_limits() -> bool:
+        shop.create("v1", "LimitRange", "defaults", {"limits": [{"type": "Container", "default": {"memory": "64Mi"}}]})
+        return True
+
+    until("the webhook answers", create_limits)
+    before = now()
+    shop.delete()
+
+    assert 'limitrange/defaults waits up to 300 s for the webhook "admit.example.com"' in shop.restore(before)
+    limits = until("the pod", lambda: shop.kubectl("get", "pods", "-l=app=web", "-o=jsonpath={.items[*].spec.containers[0].resources.limits.memory}"))
+    assert limits == "64Mi"
 
 
 def memory_mb() -> dict[str, float]:
@@ -399,7 +457,7 @@ def postgres_figure(shop: Namespace) -> None:
 
 
 TESTS = (grown_set, finished_job, custom_status, retained_volume, replaced_claim, trash, later_namespace, refused_claim, only_deleted,
-         helm_release, policies_first, tightened_quota, postgres)
+         helm_release, policies_first, tightened_quota, stuck_object, own_webhook, postgres)
 CASES = {case.__name__: case for case in (*TESTS, postgres_figure, large_namespace_figure)}
 
 
