@@ -207,9 +207,14 @@ def later_namespace(shop: Namespace) -> None:
     shop.await_gone(f"pv/{volume}")
     tenant = Namespace(shop.name).tenant("persistentvolumes")
 
-    history = shop.kubectl("get", tenant, f"--raw=/quorate/v1/history?namespace={shop.name}&volumes=true&since=2001-01-01T00:00:00Z")
-    resources = {item["resource"] for item in json.loads(history)["items"]}
-    assert "persistentvolumeclaims" in resources and "persistentvolumes" not in resources, resources
+    def shown() -> set[str]:
+        history = shop.kubectl("get", tenant, f"--raw=/quorate/v1/history?namespace={shop.name}&volumes=true&since=2001-01-01T00:00:00Z")
+        return {item["resource"] for item in json.loads(history)["items"]} & {"persistentvolumeclaims", "persistentvolumes"}
+
+    assert shown() == set(), "the claims are an earlier namespace's"
+    shop.kubectl("create", "clusterrole", "claims", "--verb=get,list", "--resource=persistentvolumeclaims,namespaces")
+    shop.kubectl("create", "clusterrolebinding", "claims", "--clusterrole=claims", f"--user={shop.name}")
+    assert until("the right in all namespaces", shown) == {"persistentvolumeclaims"}
     assert "stays Pending until an administrator" in shop.restore(before, "pvc/data-db-0", tenant, "--allow-newer-namespace")
     for _ in range(2):
         assert "may be another tenant's" in shop.restore(before, status=1)
