@@ -104,6 +104,7 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(volumes::provision::controller()),
         Box::new(volumes::reclaim::controller()),
         Box::new(volumes::placement::controller()),
+        Box::new(volumes::generations::roll_call_controller()),
         Box::new(volumes::attach::AttachDetach::new(settings.without_forced_detach)),
         Box::new(volumes::attach::node_status_controller()),
         Box::new(volumes::default_class::DefaultClass::new(!settings.without_local_storage)),

@@ -19,7 +19,10 @@ const CONTROLLERS: [(&str, &[&str]); 39] = [
     ("horizontal-pod-autoscaler", &["horizontalpodautoscaler"]),
     ("job", &["job", "job_orphan_pod"]),
     ("legacy-serviceaccount-token-cleaner", &[]),
-    ("local-storage", &["default_storage_class", "local_provisioner", "local_reclaim", "local_placement"]),
+    (
+        "local-storage",
+        &["default_storage_class", "local_provisioner", "local_reclaim", "local_placement", "local_roll_call"],
+    ),
     ("namespace", &["namespace"]),
     ("node-lifecycle", &["node_lifecycle_controller"]),
     ("persistentvolume-attach-detach", &["attach_detach", "attach_detach_node_status"]),

@@ -56,9 +56,10 @@ pub(crate) const ANNOTATION_LABELS: &str = "quorate.io/labels";
 /// A node that was ready before its agent started again stays so in the API until its parts run, but no longer.
 const READY_CREDIT: Duration = Duration::from_secs(30);
 /// The API and kube-scheduler keep pods and resizes that need these features off nodes that do not declare them.
-const DECLARED_FEATURES: [&str; 4] = [
+const DECLARED_FEATURES: [&str; 5] = [
     "InPlacePodLevelResourcesVerticalScaling",
     "InPlacePodVerticalScalingInitContainers",
+    quorate_api::quorate::volumes::node::CHECKS_FEATURE,
     quorate_api::quorate::volumes::node::FEATURE,
     "RestartAllContainersOnContainerExits",
 ];

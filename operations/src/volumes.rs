@@ -1,5 +1,6 @@
 //! The volumes of the built-in class: their trash, and giving them to another node.
 
+mod fit;
 pub mod inventory;
 pub mod plan;
 pub mod relocate;
@@ -28,6 +29,11 @@ pub(crate) fn is_supported_by(node: &Value) -> bool {
     node::answers_requests(&annotations(node), features)
 }
 
+/// Whether the node answers a move's checks, and can go back to a directory that it has kept.
+fn answers_checks(node: &Value) -> bool {
+    is_supported_by(node) && items(node, "/status/declaredFeatures").iter().any(|own| own == node::CHECKS_FEATURE)
+}
+
 /// Whether an administrator has given the node up, by deleting or by tainting it.
 fn is_lost(node: Option<&Value>) -> bool {
     node.is_none_or(|node| items(node, "/spec/taints").iter().any(|taint| taint["key"] == OUT_OF_SERVICE))
@@ -38,12 +44,21 @@ fn awaits_restore(volume: &Value) -> bool {
     volume::Fill::of(&annotations(volume)) == Some(volume::Fill::Backup)
 }
 
+/// The node that the last move left.
+fn moved_from(volume: &Value) -> Option<&str> {
+    volume["metadata"]["annotations"][volume::MOVED_FROM].as_str()
+}
+
+fn is_finished(pod: &Value) -> bool {
+    matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
+}
+
 /// Whether an unfinished pod names the volume's claim.
 fn uses(pod: &Value, volume: &Value) -> bool {
     let claim = &volume["spec"]["claimRef"];
 
     pod["metadata"]["namespace"] == claim["namespace"]
-        && !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
+        && !is_finished(pod)
         && items(pod, "/spec/volumes").iter().any(|own| own["persistentVolumeClaim"]["claimName"] == claim["name"])
 }
 

@@ -256,21 +256,20 @@ def moves(cluster: Cluster) -> None:
         assert all(claim.node() == node and (claim.directory() / "file").read_bytes() == content for claim in claims)
 
     first = get("pod/db-0")["metadata"]["uid"]
+    assert "more disk space" in attempt(*move, timeout=DEADLINE).stderr
     kubectl("create", "pdb", "db", "--selector=app=db", "--min-available=1")
     refusal = attempt(*move, timeout=DEADLINE).stderr
     assert "Pass --force" in refusal and get("pod/db-0")["metadata"]["uid"] == first, refusal
     kubectl("delete", "pdb/db")
 
-    with subprocess.Popen(move, stdout=subprocess.PIPE, text=True) as command:
+    with subprocess.Popen([*move, "--skip-checks"], stdout=subprocess.PIPE, text=True) as command:
         assert command.stdout and any("for the last time" in line for line in command.stdout)
         command.kill()
     await_event("db-0", "is moving the volume")
     await_data_on("n1")
 
-    failure = attempt(*move, timeout=DEADLINE).stderr
-    assert "more disk space" in failure and not claims[0].directory().exists(), failure
-    assert "only copy" in attempt(cluster.program, "volume", "purge", "--all", "--yes").stderr
-    print(run(*move, "--to=n1", timeout=DEADLINE), end="")
+    failure = attempt(*move, "--skip-checks", timeout=DEADLINE).stderr
+    assert "more disk space" in failure and "the data is where it was" in failure, failure
     await_data_on("n1")
 
 

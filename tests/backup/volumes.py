@@ -1,6 +1,6 @@
 """Backups of volumes, with real containers, restic and SeaweedFS: CASE=NAME volumes.py QUORATE IMAGES WEED (as root)
 
-MEGABYTES sets the size of the database's tables.
+MEGABYTES sets the size of the database's tables, and FILES the number of files in `volume_trial`.
 """
 
 import hashlib
@@ -19,6 +19,7 @@ import bucket
 from harness.commands import attempt, run
 from lan import kubectl, lan
 from volumes_cluster import (
+    DEADLINE,
     PREFIX,
     Claim,
     Cluster,
@@ -33,6 +34,8 @@ from volumes_cluster import (
 MANUAL = Path(__file__).resolve().parents[2] / "docs/operations/volume-backups.md"
 MEGABYTES = int(os.environ.get("MEGABYTES", "15"))
 MEGABYTES_PER_SCALE = 15
+FILES = int(os.environ.get("FILES", "10000"))
+FILES_PER_REQUEST = 100
 MARK = b"q7Zk3xPv9WbY"
 
 
@@ -205,6 +208,8 @@ def faults(cluster: Cluster) -> None:
     hang(cluster, "PUT")
     token = claim.request_backup()
     await_hang(cluster)
+    restic = run("pgrep", "--newest", "--full", f"^restic backup .*{claim.volume}").strip()
+    assert Path(f"/proc/{restic}/oom_score_adj").read_text() == "1000\n"
     cluster.nodes["n1"].stop(signal.SIGKILL)
     until("restic dies with the agent", lambda: not restic_runs())
     assert bucket.objects(f"{claim.repository()}/locks")
@@ -276,8 +281,38 @@ def upgrade(cluster: Cluster) -> None:
     assert stock_restore(claim.volume) == contents(claim.directory()) == expected
 
 
+def trial(cluster: Cluster) -> None:
+    """The requests of a trial restore grow with the packs, not with the files or their directories."""
+    cluster.start(nodes=1)
+    claim = Claim("mail")
+    workload("mail", [claim])
+    root = claim.directory()
+    for number in range(FILES):
+        folder = root / str(number // 20)
+        folder.mkdir(exist_ok=True)
+        (folder / str(number)).write_bytes(os.urandom(1000))
+
+    cluster.proxy.requests.clear()
+    token = claim.request_backup()
+    until("the backup", lambda: claim.record()["last"]["request"] == token)
+    began = time.monotonic()
+    until("its trial", lambda: claim.record()["verified"]["request"] == token)
+
+    # Those of the backup itself and of the pruning that follows count too.
+    reads = [path for method, path in cluster.proxy.requests if method in ("GET", "HEAD") and claim.volume in path]
+    print(f"  the trial of {FILES} small files: {len(reads)} requests to the bucket, {time.monotonic() - began:.0f} s", flush=True)
+    assert any("/data/" in path for path in reads) and len(reads) <= FILES // FILES_PER_REQUEST, reads[:50]
+
+
+def await_pod_on(node: str) -> None:
+    def runs() -> bool:
+        return bool(get("pod/files-0")["spec"]["nodeName"] == node and kubectl("exec", "files-0", "--", "ls", "/files/text"))
+
+    until(f"the pod runs on {node}", runs)
+
+
 def full_disk(cluster: Cluster) -> None:
-    """Neither a restore nor a backup fills a small disk, and both succeed once there is space."""
+    """Neither a move nor a backup fills a small disk, and a claim can leave a disk that is full."""
     cluster.start(nodes=1)
     claim = files()
     expected = contents(claim.directory())
@@ -286,16 +321,130 @@ def full_disk(cluster: Cluster) -> None:
     run("mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", disk)
     cluster.node(2)
 
+    pod = get("pod/files-0")["metadata"]["uid"]
     answer = attempt(cluster.program, "volume", "move", "files", "--to=n2", "--yes")
-    assert "more disk space" in answer.stderr and not (disk / claim.volume).exists(), answer
+    assert "more disk space" in answer.stderr and get("pod/files-0")["metadata"]["uid"] == pod, answer
     run("mount", "-o", "remount,size=5m", disk)
-    until("the restore", lambda: contents(disk / claim.volume) == expected)
+    cluster.quorate("volume", "move", "files", "--to=n2", "--yes")
+    assert contents(disk / claim.volume) == expected
+    await_pod_on("n2")
 
     token = claim.request_backup()
     claim.await_condition("BackupFailed", "more disk space")
     run("mount", "-o", "remount,size=64m", disk)
     claim.await_backup(token)
     assert contents(claim.directory()) == expected
+
+    assert "No space left" in attempt("dd", "if=/dev/zero", f"of={claim.directory()}/bulk", "bs=4k").stderr
+    expected = contents(claim.directory())
+    cluster.quorate("volume", "move", "files", "--to=n1", "--yes")
+    assert contents(claim.directory()) == expected
+    until("the outdated copy is listed", lambda: "outdated" in cluster.quorate("volume", "list", "--node=n2"))
+    cluster.quorate("volume", "purge", claim.volume, "--yes")
+    assert not list(disk.rglob("bulk"))
+
+
+def failed_move(cluster: Cluster) -> None:
+    """A target without restic stops no pod. After a later failure, the pod runs on the very directory that it had."""
+    cluster.start(nodes=1)
+    claim = files()
+    original = claim.directory().stat().st_ino
+    shim = Path("bin/restic").resolve()
+    shim.parent.mkdir()
+    os.environ["PATH"] = f"{shim.parent}:{os.environ['PATH']}"
+    cluster.node(2)
+    move = [cluster.program, "volume", "move", "files", "--to=n2", "--yes"]
+
+    def fails(words: str) -> None:
+        answer = attempt(*move, timeout=DEADLINE)
+        assert answer.returncode == 1 and words in answer.stderr and "the data is where it was" in answer.stderr, answer
+        await_pod_on("n1")
+        assert claim.directory().stat().st_ino == original
+
+    pod = get("pod/files-0")["metadata"]["uid"]
+    shim.write_text("#!/bin/sh\necho restic 0.14.0 compiled\n")
+    shim.chmod(0o755)
+    fails("restic 0.14.0 is too old")
+    assert get("pod/files-0")["metadata"]["uid"] == pod
+
+    shim.write_text('#!/bin/sh\necho restic 0.18.0 compiled\n[ "$1" = version ]\n')
+    with subprocess.Popen(move, stdout=subprocess.PIPE, text=True) as command:
+        assert command.stdout and any("restoring on n2" in line for line in command.stdout)
+        command.kill()
+    fails("no backup was restored")
+
+    shim.unlink()
+    with subprocess.Popen(move, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as command:
+        assert command.stdout and any("backing up while" in line for line in command.stdout)
+        kubectl("cordon", "n2")
+        assert "is not scheduled to the new node" in command.communicate()[1] and command.returncode == 1
+    await_pod_on("n1")
+    assert claim.directory().stat().st_ino == original
+
+    kubectl("uncordon", "n2")
+    run(*move, timeout=DEADLINE)
+    assert "on that node already" in run(*move)
+    await_pod_on("n2")
+
+
+def superseded(cluster: Cluster) -> None:
+    """A store from before a recovery or a move starts no pod on the older data."""
+    cluster.start(nodes=1)
+    claim = files()
+    claim.back_up()
+    cluster.node(2)
+
+    def restore(snapshot: str) -> None:
+        cluster.kill_member("m0")
+        Path("m0/store").rename(f"store-after-{snapshot}")
+        cluster.quorate("snapshot", "restore", snapshot, "--name=m0", "--data-dir=m0", "--initial-members=m0=127.0.0.1:2380")
+        cluster.restart_member("m0")
+
+    def await_refusal(words: str) -> None:
+        until(f"the event {words!r}", lambda: words in kubectl("get", "events", "--field-selector=reason=FailedMount"))
+        assert attempt("kubectl", "exec", "files-0", "--", "ls").returncode != 0
+
+    # n1 never learns of the recovery, and is back before n2.
+    cluster.quorate("snapshot", "save", "on-n1")
+    cluster.nodes["n1"].stop(signal.SIGINT)
+    kubectl("taint", "node", "n1", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
+    cluster.quorate("volume", "recover", "files", "--yes")
+    await_pod_on("n2")
+    (claim.directory() / "text").write_text("newer")
+    cluster.nodes["n2"].stop(signal.SIGKILL)
+    cluster.proxy.fault = lambda _, path: (503, "SlowDown") if path.endswith("/generation") else None
+    restore("on-n1")
+    cluster.node(1)
+    await_refusal("other nodes have yet to report")
+    cluster.node(2)
+    await_refusal("quorate volume recover files --namespace default")
+    claim.await_condition("Superseded")
+    assert re.search(r"n1 +superseded.*n2 +newer", cluster.quorate("volume", "list"), re.DOTALL)
+
+    cluster.proxy.heal()
+    cluster.quorate("volume", "recover", "--all", "--yes")
+    await_pod_on("n2")
+    assert (claim.directory() / "text").read_text() == "newer"
+    until("n1's copy is listed", lambda: "outdated" in cluster.quorate("volume", "list", "--node=n1"))
+
+    # n2 has given the volume away, and n1 is lost with it. The bucket knows that even while both are down.
+    cluster.quorate("snapshot", "save", "on-n2")
+    cluster.quorate("volume", "move", "files", "--to=n1", "--yes")
+    await_pod_on("n1")
+    (claim.directory() / "text").write_text("newest")
+    claim.back_up()
+    cluster.nodes["n1"].stop(signal.SIGINT)
+    cluster.nodes["n2"].stop(signal.SIGKILL)
+    restore("on-n2")
+    claim.await_condition("Superseded")
+    cluster.node(2)
+    await_refusal("quorate volume recover files")
+    assert "only copy" in attempt(cluster.program, "volume", "purge", "--all", "--yes").stderr
+    assert "--from-backup" in attempt(cluster.program, "volume", "recover", "files", "--yes").stderr
+
+    cluster.quorate("volume", "recover", "files", "--from-backup", "--yes")
+    await_pod_on("n2")
+    assert (claim.directory() / "text").read_text() == "newest"
 
 
 def sql(statement: str) -> str:
@@ -427,7 +576,8 @@ def rehearsal(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    cases = {f"volume_{case.__name__}": case for case in (backup, faults, failover, upgrade, full_disk, recover, move, disaster, rehearsal)}
+    every = (backup, faults, failover, upgrade, trial, full_disk, recover, move, failed_move, superseded, disaster, rehearsal)
+    cases = {f"volume_{case.__name__}": case for case in every}
     assert os.environ["CASE"] in cases, f"the cases are {list(cases)}"
 
     with lan() as (_, [program, weed]):

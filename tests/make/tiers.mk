@@ -190,6 +190,7 @@ bench-scale-idle:
 bench-backup: root tools
 	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure undo:postgres_figure undo:large_namespace_figure
 	MEGABYTES=900 tests/backup/run $(BUILT)/quorate volume_recover volume_disaster
+	FILES=100000 tests/backup/run $(BUILT)/quorate volume_trial
 	tests/backup/run $(BUILT)/quorate local_figure
 
 bench-jobs: root tools

@@ -2,6 +2,7 @@
 //! data deleted through the PersistentVolume may write one; the node itself answers in it. This is no plugin, and always on.
 
 use quorate_api::object::Object;
+use quorate_api::quorate::volumes::holdings::HOLDING_PREFIX;
 use quorate_api::quorate::volumes::node::{DELETE_PREFIX, PURGE_PREFIX, REQUEST_PREFIX, TRASH_PREFIX};
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
@@ -11,8 +12,13 @@ use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use super::{AdmissionRequest, forbidden};
 
 /// What precedes the volume's name, and the annotation's effect on the volume's data.
-const GUARDED: [(&str, &str); 4] =
-    [(DELETE_PREFIX, "deletes"), (PURGE_PREFIX, "deletes"), (REQUEST_PREFIX, "moves"), (TRASH_PREFIX, "locates")];
+const GUARDED: [(&str, &str); 5] = [
+    (DELETE_PREFIX, "deletes"),
+    (PURGE_PREFIX, "deletes"),
+    (REQUEST_PREFIX, "moves"),
+    (TRASH_PREFIX, "locates"),
+    (HOLDING_PREFIX, "locates"),
+];
 /// Deleting the object alone leaves the data of a retained volume; with `patch` its reclaim policy can be changed.
 const VERBS: [&str; 2] = ["delete", "patch"];
 

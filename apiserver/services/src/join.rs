@@ -159,6 +159,8 @@ fn known_members(server: &Server) -> Value {
     // A member that is down now may be the only one that is up when the node starts again.
     let known = status.members.iter().map(|member| member.api_address.as_str());
     answer["known"] = known.filter(|api| !api.is_empty()).collect();
+    // A restore changes it, which tells nodes that the store may not know where their volumes are.
+    answer["cluster"] = status.cluster_id.clone().into();
     // A node that has other roots asks for new certificates, and gets these with them.
     answer["roots"] = server.pki().map(|pki| quorate_apiserver_pki::digest(pki.cluster().pem().as_bytes())).into();
     answer

@@ -8,7 +8,7 @@
 //! [`Backend`]. A node's backend is the leader, and the leader's is the bucket.
 //!
 //! Invariants (tests/backup/volumes.py): restic gets an empty environment and only a `rest:` repository, so it never looks
-//! for credentials; it dies with its future and with its parent process.
+//! for credentials; it dies with its future and with its parent process, and is the first to be killed when memory runs out.
 //!
 //! Bounds: [`protocol::MAX_OBJECT_BYTES`], the connections, the idle time and the length of an outage in `endpoint`, the
 //! output in `process`.
@@ -17,14 +17,16 @@
 //! A module imports only from the lines above its own.
 //! 1. `record`, `protocol`
 //! 2. `endpoint`
-//! 3. `process`
-//! 4. `remote`
+//! 3. `sink`
+//! 4. `process`
+//! 5. `remote`
 
 mod endpoint;
 mod process;
 pub mod protocol;
 pub mod record;
 mod remote;
+mod sink;
 
 pub use endpoint::Backend;
 pub use process::{INSTALL_ADVICE, Restic, ResticError, version};

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
 use crate::endpoint::{Backend, Endpoint, USER};
+use crate::sink::{self, WithSink};
 
 pub const INSTALL_ADVICE: &str = "install restic 0.17 or later in the PATH";
 /// The first release whose exit code distinguishes a locked repository from a damaged one.
@@ -62,18 +63,27 @@ enum Priority {
     Normal,
 }
 
+/// The repository that a command works on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Repository,
+    NewSink,
+    /// With the backend's repository as the source.
+    Sink,
+}
+
 impl Restic<'_> {
     pub(crate) async fn init(&self) -> Result<(), ResticError> {
-        self.run(command(Priority::Normal).arg("init")).await.map(drop)
+        self.run(command(Priority::Normal).args(["init", "--no-cache"])).await.map(drop)
     }
 
-    /// Backs up the directory `name` in the scratch directory, and returns the snapshot's id.
-    pub(crate) async fn backup(&self, name: &Path, claim: &str) -> Result<String, ResticError> {
+    /// Backs up the directory `name` in `parent`, and returns the snapshot's id. It leaves no file behind, even if it is killed.
+    pub(crate) async fn backup(&self, parent: &Path, name: &Path, claim: &str) -> Result<String, ResticError> {
         // The directory is named rather than entered, so that its own owner and mode are kept. Every file is read, since a
         // copy has new inodes, and an equal modification time does not prove equal content.
         let mut command = command(Priority::Normal);
-        command.args(["backup", "--json", "--force", "--no-scan", "--tag", claim]).arg(Path::new(".").join(name));
-        let output = self.run(&mut command).await?;
+        command.args(["backup", "--json", "--force", "--no-scan", "--no-cache", "--tag", claim]);
+        let output = self.run(command.arg(Path::new(".").join(name)).current_dir(parent)).await?;
 
         let mut messages = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let id = messages.find_map(|message| message["snapshot_id"].as_str().map(str::to_owned));
@@ -85,21 +95,25 @@ impl Restic<'_> {
         self.run(command(Priority::Normal).args(arguments).arg(target)).await.map(drop)
     }
 
-    /// Downloads, decrypts and checks every file of a snapshot, and discards the result.
+    /// Downloads, decrypts and checks all data of a snapshot, pack by pack, and discards the result.
+    ///
+    /// `dump` would make a request for each file, and `check --read-data` would download every other snapshot too.
     pub async fn trial_restore(&self, snapshot: &str) -> Result<(), ResticError> {
-        // `dump` stops at an unreadable directory without an error. `ls` fails there, and leaves the directories in the cache.
-        self.run(command(Priority::Background).args(["ls", "--no-lock", snapshot]).stdout(Stdio::null())).await?;
+        // `copy` passes over data that the index lacks, and `stats` fails there.
+        self.run(command(Priority::Background).args(["stats", "--no-lock", "--mode=raw-data", snapshot])).await?;
 
-        match self.dump(snapshot, "tar").await {
-            // tar cannot name every extended attribute. zip leaves them out, but spends time on compression.
-            Err(ResticError::Failed(cause)) if cause.contains("archive/tar") => self.dump(snapshot, "zip").await,
-            outcome => outcome,
-        }
-    }
+        let backend = WithSink::new(self.backend);
+        let restic = Restic { backend: &backend, ..*self };
+        restic.run_on(Target::NewSink, command(Priority::Background).args(["init", "--no-cache"])).await?;
 
-    async fn dump(&self, snapshot: &str, format: &str) -> Result<(), ResticError> {
-        let arguments = ["dump", "--no-lock", snapshot, "/", "--archive", format];
-        self.run(command(Priority::Background).args(arguments).stdout(Stdio::null())).await.map(drop)
+        let arguments = ["copy", "--no-lock", "--compression=off", "--no-extra-verify", snapshot];
+        restic.run_on(Target::Sink, command(Priority::Background).args(arguments)).await?;
+
+        // Both commands pass over a snapshot that they cannot load.
+        backend
+            .has_snapshot()
+            .then_some(())
+            .ok_or_else(|| ResticError::Failed(format!("snapshot {snapshot} is unreadable")))
     }
 
     /// Removes the data that no snapshot refers to.
@@ -108,13 +122,20 @@ impl Restic<'_> {
     }
 
     async fn run(&self, command: &mut Command) -> Result<String, ResticError> {
+        self.run_on(Target::Repository, command).await
+    }
+
+    async fn run_on(&self, target: Target, command: &mut Command) -> Result<String, ResticError> {
         version(&self.env.clock).await?;
         let (endpoint, acceptor) = Endpoint::bind(self.backend, self.env).await?;
 
+        if target == Target::Sink {
+            command.env("RESTIC_FROM_REPOSITORY", &endpoint.url).env("RESTIC_FROM_PASSWORD", self.password);
+        }
+        let path = if target == Target::Repository { "" } else { sink::PATH };
         let mut child = command
             .args(["--quiet", "--pack-size=8", "--option=rest.connections=3"])
-            .current_dir(self.scratch)
-            .env("RESTIC_REPOSITORY", &endpoint.url)
+            .env("RESTIC_REPOSITORY", format!("{}{path}", endpoint.url))
             .env("RESTIC_REST_USERNAME", USER)
             .env("RESTIC_REST_PASSWORD", &endpoint.token)
             .env("RESTIC_PASSWORD", self.password)
@@ -149,7 +170,9 @@ pub async fn version(clock: &Clock) -> Result<String, ResticError> {
     let output = clock.timeout(VERSION_TIMEOUT, command(Priority::Normal).arg("version").output()).await;
     let output = output.map_err(|_| ResticError::Unusable("`restic version` does not answer".to_owned()))??;
     if output.status.code() == Some(EXIT_NOT_FOUND) {
-        return Err(ResticError::Unusable("restic is not installed".to_owned()));
+        let lacks_choom = output.stderr.starts_with(b"setpriv");
+        let missing = if lacks_choom { "choom, of util-linux," } else { "restic" };
+        return Err(ResticError::Unusable(format!("{missing} is not installed")));
     }
 
     check_version(&String::from_utf8_lossy(&output.stdout)).map_err(ResticError::Unusable)
@@ -173,7 +196,10 @@ fn command(priority: Priority) -> Command {
     };
 
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "nice", "-n", niceness, "restic"]);
+    // With the OOM score of its parent's unit, a large restic would make the kernel kill pods or the member instead.
+    command
+        .args(["--pdeathsig", "KILL", "choom", "-n", "1000", "--", "nice", "-n", niceness, "restic"])
+        .current_dir("/");
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
@@ -213,6 +239,16 @@ mod tests {
 
         assert_eq!(check_version("restic 0.9.6 compiled").unwrap_err(), "restic 0.9.6 is too old");
         assert_eq!(check_version("").unwrap_err(), "`restic version` prints no version");
+    }
+
+    #[tokio::test]
+    async fn the_kernel_kills_restic_first() {
+        let wrapped = command(Priority::Background);
+        let mut wrapper = Command::new(wrapped.as_std().get_program());
+        wrapper.args(wrapped.as_std().get_args().take_while(|word| *word != "restic"));
+
+        let output = wrapper.args(["cat", "/proc/self/oom_score_adj"]).output().await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "1000\n");
     }
 
     #[test]

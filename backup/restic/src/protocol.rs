@@ -17,6 +17,8 @@ pub const LOCATE: &str = "locate";
 pub const PROXY: &str = "proxy";
 /// On writes to a repository: [`BackupJob::upload`].
 pub const UPLOAD_HEADER: &str = "quorate-upload";
+/// The media type of a folder's listing in version 2 of restic's REST protocol.
+pub const LISTING: &str = "application/vnd.x.restic.rest.v2";
 
 /// Packs have about 8 MiB, but a directory with very many entries is one blob.
 pub const MAX_OBJECT_BYTES: usize = 64 << 20;

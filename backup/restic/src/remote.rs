@@ -21,6 +21,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 /// A finished upload should outlast an election.
 const FINISH_ATTEMPTS: usize = 20;
 const FINISH_RETRY: Duration = Duration::from_secs(3);
+/// Takes the few encrypted packs that await their upload, so that a volume on a full disk can be backed up.
+const MEMORY: &str = "/dev/shm";
 
 /// The backups of one volume of this node.
 #[derive(Debug)]
@@ -39,17 +41,31 @@ impl Remote {
         self.post(protocol::BEGIN, &json!(Begin { is_companion })).await
     }
 
-    /// Returns the snapshot's id. Temporary files are left beside `copy`.
-    pub async fn upload(&self, job: &BackupJob, copy: &Path) -> Result<String, ResticError> {
-        let (scratch, name) =
-            copy.parent().zip(copy.file_name()).ok_or_else(|| std::io::Error::other("no directory"))?;
+    /// Creates the job's repository if it is new.
+    pub async fn prepare(&self, job: &BackupJob) -> Result<(), ResticError> {
+        if !job.needs_init {
+            return Ok(());
+        }
+
+        let backend = Relay { remote: self, repository: &job.access.repository, upload: &job.upload };
+        let restic = Restic {
+            backend: &backend,
+            password: &job.access.password,
+            scratch: Path::new(MEMORY),
+            env: self.api.env(),
+        };
+        restic.init().boxed().await
+    }
+
+    /// Returns the snapshot's id. It needs no disk space.
+    pub async fn upload(&self, job: &BackupJob, directory: &Path) -> Result<String, ResticError> {
+        let (parent, name) =
+            directory.parent().zip(directory.file_name()).ok_or_else(|| std::io::Error::other("no directory"))?;
+        let scratch = if Path::new(MEMORY).is_dir() { Path::new(MEMORY) } else { parent };
+
         let backend = Relay { remote: self, repository: &job.access.repository, upload: &job.upload };
         let restic = Restic { backend: &backend, password: &job.access.password, scratch, env: self.api.env() };
-
-        if job.needs_init {
-            restic.init().boxed().await?;
-        }
-        restic.backup(Path::new(name), &job.claim).boxed().await
+        restic.backup(parent, Path::new(name), &job.claim).boxed().await
     }
 
     pub async fn finish(&self, job: &BackupJob, outcome: Result<Snapshot, String>) -> Result<(), Error> {

@@ -145,7 +145,7 @@ impl Controller<'_> {
             let policy = Policy::of(volume, claim, interval);
 
             let has_traces = volume.record != Record::default() || claim.is_some_and(|claim| claim.condition.is_some());
-            if has_traces || volume.has_open_request() || policy != Policy::default() {
+            if has_traces || volume.is_superseded() || volume.has_open_request() || policy != Policy::default() {
                 let policy = if self.leader.offsite.is_rehearsal() { Policy::default() } else { policy };
                 subjects.push(Subject { volume: volume.clone(), policy, claim: claim.cloned() });
             }

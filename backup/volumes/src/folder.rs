@@ -4,6 +4,8 @@
 //! VOLUME/KEY-N/       a restic repository; KEY identifies the recovery key, and N grows when one is abandoned
 //! VOLUME/catalog/     an object for each finished backup, all in its name: SEQUENCE_SECONDS_REPOSITORY_SNAPSHOT_BYTES
 //! VOLUME/locks/       the names of the restic locks that went through a member
+//! VOLUME/uploads/     the names of the recent snapshots that went through a member
+//! VOLUME/generation   the highest generation that a node has restored or backed up, unless that is 0
 //! VOLUME/owner        the UID of the cluster's kube-system namespace, which a restore keeps
 //! VOLUME/deleted      when the PersistentVolume was found to be gone
 //! ```
@@ -17,10 +19,12 @@ use quorate_restic::record::Backup;
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const DELETED: &str = "deleted";
+pub(crate) const GENERATION: &str = "generation";
 pub(crate) const CONFIG: &str = "config";
 pub(crate) const KEYS: &str = "keys";
 pub(crate) const LOCKS: &str = "locks";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
+const UPLOADS: &str = "uploads";
 const DATA: &str = "data";
 const CATALOG: &str = "catalog";
 /// The folders of a repository, in the order of their removal.
@@ -103,6 +107,14 @@ impl Folder {
         self.path(&format!("{LOCKS}/{id}"))
     }
 
+    pub(crate) fn upload_marker(&self, id: &str) -> String {
+        self.path(&format!("{UPLOADS}/{id}"))
+    }
+
+    pub(crate) async fn upload_markers(&self) -> anyhow::Result<Vec<VolumeObject>> {
+        self.bucket.list(&self.path(UPLOADS)).await
+    }
+
     pub(crate) async fn objects(&self, repository: &str, kind: &str) -> anyhow::Result<Vec<VolumeObject>> {
         let mut objects = self.bucket.list(&self.path(&format!("{repository}/{kind}"))).await?;
         objects.retain(|object| is_id(&object.name));
@@ -122,6 +134,19 @@ impl Folder {
     pub(crate) fn access(&self, repository: &str) -> anyhow::Result<Access> {
         let (key, _) = parse_repository(repository).with_context(|| format!("invalid repository {repository:?}"))?;
         Ok(Access { repository: repository.to_owned(), password: self.bucket.password(key, &self.volume)? })
+    }
+
+    pub(crate) async fn generation(&self) -> anyhow::Result<u64> {
+        let stored = self.bucket.get(&self.path(GENERATION), None).await?;
+        Ok(stored.and_then(|text| String::from_utf8_lossy(&text).trim().parse().ok()).unwrap_or(0))
+    }
+
+    /// Lets a restored store find out that the volume has changed nodes, even while those nodes are down.
+    pub(crate) async fn raise_generation(&self, generation: u64) -> anyhow::Result<()> {
+        if generation == 0 || self.bucket.is_read_only || generation <= self.generation().await? {
+            return Ok(());
+        }
+        self.bucket.put(&self.path(GENERATION), generation.to_string().into()).await
     }
 
     /// The oldest first.

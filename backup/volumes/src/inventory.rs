@@ -1,17 +1,19 @@
 //! Compares the bucket with the cluster.
 //!
 //! A restored store may not know the latest backups, and a new bucket has none of the recorded ones, so the records follow the
-//! catalogs. The backups of a deleted volume are removed once no retained state of the cluster should refer to them.
+//! catalogs; and a volume that has changed nodes since is marked as superseded. The backups of a deleted volume are removed once no retained state of the cluster should refer to them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt;
 use jiff::Timestamp;
+use quorate_api::quorate::volumes::volume::NEWER_GENERATION;
 use quorate_backup::VolumeBucket;
 use quorate_restic::record::{Backup, Record};
+use serde_json::json;
 
-use crate::folder::{DELETED, Entry, Folder, OWNER};
+use crate::folder::{DELETED, Entry, Folder, GENERATION, OWNER};
 use crate::leader::{Leader, VOLUMES};
 use crate::volume::Volume;
 
@@ -50,6 +52,8 @@ pub(crate) async fn follow_catalogs(leader: &Leader) {
 }
 
 async fn compare(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    mark_if_superseded(leader, name).await?;
+
     let before = leader.volume(name).await?.record.last;
     let catalog = leader.folder(name)?.catalog().await?;
 
@@ -60,6 +64,22 @@ async fn compare(leader: &Leader, name: &str) -> anyhow::Result<()> {
         Ok(())
     };
     Ok(leader.update(name, &follow).await?)
+}
+
+/// The placement controller lifts the mark if the owner turns out to have that generation.
+async fn mark_if_superseded(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    if leader.offsite.is_rehearsal() {
+        return Ok(());
+    }
+
+    let newest = leader.folder(name)?.generation().await?;
+    let volume = leader.volume(name).await?;
+    if newest > volume.newer_generation.unwrap_or(volume.generation) {
+        let annotations = json!({NEWER_GENERATION: newest.to_string()});
+        let patch = json!({"metadata": {"resourceVersion": volume.version, "annotations": annotations}});
+        leader.api.patch(&VOLUMES.path("", name), &patch).await?;
+    }
+    Ok(())
 }
 
 pub(crate) fn adopt(record: &mut Record, catalog: &[Entry]) {
@@ -124,6 +144,10 @@ pub(crate) async fn expire(folder: &Folder, cluster: &str, exists: bool, now: Ti
         folder.remove_stale_locks(&repository, now).await?;
         folder.remove_repository(&repository).await?;
     }
+    for upload in folder.upload_markers().await? {
+        bucket.delete(&folder.upload_marker(&upload.name)).await?;
+    }
+    bucket.delete(&folder.path(GENERATION)).await?;
     bucket.delete(&marker).await?;
     bucket.delete(&folder.path(OWNER)).await
 }

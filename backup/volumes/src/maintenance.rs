@@ -99,10 +99,12 @@ pub(crate) async fn forget(folder: &Folder, verified: &Backup) -> anyhow::Result
     for entry in retention::expendable(&catalog, &verified.snapshot, folder.bucket.retention) {
         folder.forget(entry).await?;
     }
-    for snapshot in &snapshots {
-        if snapshot.modified < cutoff && !is_listed(&snapshot.name) {
-            folder.bucket.delete(&folder.object(&verified.repository, SNAPSHOTS, &snapshot.name)).await?;
+    // A snapshot without a marker is a user's own.
+    for marker in folder.upload_markers().await?.iter().filter(|marker| marker.modified < cutoff) {
+        if !is_listed(&marker.name) {
+            folder.bucket.delete(&folder.object(&verified.repository, SNAPSHOTS, &marker.name)).await?;
         }
+        folder.bucket.delete(&folder.upload_marker(&marker.name)).await?;
     }
 
     let kept = folder.catalog().await?;

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, RANGE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use quorate_reflector::client::Error;
+use quorate_restic::protocol::LISTING;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use crate::folder::{CONFIG, Folder, KEYS, KINDS, LOCKS, MARKER, is_id, parse_repository};
-
-const LISTING: &str = "application/vnd.x.restic.rest.v2";
+use crate::folder::{CONFIG, Folder, KEYS, KINDS, LOCKS, MARKER, SNAPSHOTS, is_id, parse_repository};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
@@ -113,8 +112,9 @@ impl Repository<'_> {
             return Err(refusal(400, "the object's name is not the SHA-256 of its content"));
         }
 
-        if kind == LOCKS && bucket.size(object).await?.is_none() {
-            bucket.put(&self.folder.lock_marker(id), MARKER).await?;
+        if [LOCKS, SNAPSHOTS].contains(&kind) && bucket.size(object).await?.is_none() {
+            let marker = if kind == LOCKS { self.folder.lock_marker(id) } else { self.folder.upload_marker(id) };
+            bucket.put(&marker, MARKER).await?;
         }
         bucket.put(object, content).await
     }

@@ -173,7 +173,7 @@ fn current_upload(volume: &Volume, id: &str) -> Result<Upload, Error> {
 
 async fn begin(leader: &Leader, volume: &Volume, wish: Begin) -> anyhow::Result<Option<BackupJob>> {
     let policy = leader.policy(volume).await?;
-    let comes_along = wish.is_companion && policy.interval.is_some() && !volume.is_filling;
+    let comes_along = wish.is_companion && policy.interval.is_some() && !volume.is_filling && !volume.is_superseded();
     if !comes_along && !schedule::is_due(volume, &policy, leader.now()) {
         return Ok(None);
     }
@@ -201,6 +201,7 @@ async fn open_upload(leader: &Leader, volume: &Volume) -> anyhow::Result<BackupJ
     // These also reveal a bucket that refuses writes, before any pod is paused.
     folder.bucket.put(&folder.path(OWNER), leader.cluster_uid().await?.into()).await?;
     folder.bucket.delete(&folder.path(DELETED)).await?;
+    folder.raise_generation(volume.generation).await?;
 
     let upload = Upload {
         id: leader.api.env().random.uuid().to_string(),
@@ -279,6 +280,11 @@ async fn locate(leader: &Leader, volume: &Volume) -> anyhow::Result<RestoreJob> 
     let folder = leader.folder(&volume.name)?;
     let none = || refusal(404, format!("{} has no backup of volume {}", folder.bucket.url(), volume.name));
     let backup = folder.catalog().await?.pop().ok_or_else(none)?.backup;
+
+    // A bucket that refuses writes must not prevent a restore.
+    if let Err(error) = folder.raise_generation(volume.generation).await {
+        tracing::warn!(volume = volume.name, "cannot record the volume's generation in the bucket: {error:#}");
+    }
 
     let access = folder.access(&backup.repository)?;
     Ok(RestoreJob { access, snapshot: Snapshot { id: backup.snapshot, bytes: backup.bytes } })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_api::quorate::volumes::volume::superseded_message;
 use quorate_restic::record::{Backup, Condition, Failure};
 
 use crate::volume::{Policy, Volume};
@@ -43,7 +44,10 @@ fn is_damaged(volume: &Volume, backup: &Backup) -> bool {
 pub(crate) fn is_due(volume: &Volume, policy: &Policy, now: Timestamp) -> bool {
     let is_requested = volume.has_open_request();
     let failure = volume.record.failure.as_ref().filter(|failure| !is_requested || failure.request == volume.request);
-    if volume.is_filling || failure.is_some_and(|failure| is_backing_off(failure, policy, now)) {
+    if volume.is_filling
+        || volume.is_superseded()
+        || failure.is_some_and(|failure| is_backing_off(failure, policy, now))
+    {
         return false;
     }
 
@@ -94,6 +98,13 @@ pub(crate) fn condition(volume: &Volume, policy: &Policy, now: Timestamp) -> Opt
     };
 
     let is_wanted = policy.interval.is_some() || volume.has_open_request();
+    if volume.is_superseded() {
+        return new(
+            "False",
+            "Superseded",
+            &superseded_message(&format!("{}/{}", volume.claim_namespace, volume.claim_name)),
+        );
+    }
     if let Some(problem) = &policy.problem {
         return new("False", "InvalidSetting", problem);
     }

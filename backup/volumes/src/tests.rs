@@ -69,6 +69,7 @@ async fn the_golden_folder_opens() {
     }
 
     assert_eq!(folder.catalog().await.unwrap(), [Entry { sequence: 3, backup: Backup { bytes: 4096, ..backup(60) } }]);
+    assert_eq!(folder.upload_markers().await.unwrap()[0].name, id("60"));
     assert_eq!(folder.writable_repository(None).await.unwrap(), REPOSITORY);
     assert_eq!(append(&folder, "GET", &format!("data/{}", id("60")), "").await, 200);
     assert_eq!(
@@ -154,6 +155,32 @@ async fn a_repository_goes_with_its_last_backup() {
 }
 
 #[tokio::test]
+async fn pruning_removes_the_snapshot_of_an_interrupted_backup_but_not_a_users_own() {
+    let folder = folder();
+    folder.bucket.put(&folder.object(REPOSITORY, SNAPSHOTS, &id("own")), "own".into()).await.unwrap();
+    for content in ["own", "interrupted"] {
+        assert_eq!(append(&folder, "POST", &format!("snapshots/{}", id(content)), content).await, 200);
+    }
+    store(&folder, &backup(1)).await;
+
+    maintenance::forget(&folder, &backup(1)).await.unwrap();
+    for (content, status) in [("own", 200), ("interrupted", 404), ("1", 200)] {
+        assert_eq!(append(&folder, "HEAD", &format!("snapshots/{}", id(content)), "").await, status, "{content}");
+    }
+    assert!(folder.upload_markers().await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn the_generation_in_the_bucket_never_falls() {
+    let folder = folder();
+    for (raised, expected) in [(0, 0), (7, 7), (3, 7), (9, 9)] {
+        folder.raise_generation(raised).await.unwrap();
+        assert_eq!(folder.generation().await.unwrap(), expected);
+    }
+    assert_eq!(folder.bucket.get("v/generation", None).await.unwrap().unwrap(), "9");
+}
+
+#[tokio::test]
 async fn only_the_owner_removes_the_backups_of_a_volume_that_stayed_deleted() {
     let folder = folder();
     store(&folder, &backup(0)).await;
@@ -211,6 +238,7 @@ fn backups_follow_the_interval_and_back_off_unless_requested() {
 
     volume.request = "now".to_owned();
     assert!(is_due(&volume, DAY));
+    assert!(!is_due(&Volume { newer_generation: Some(1), ..volume.clone() }, DAY));
     volume.is_filling = true;
     assert!(!is_due(&volume, DAY));
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate_api::quorate::volumes::volume::{BACKUP_REQUEST, Fill, PROVISIONER, generation, owner};
+use quorate_api::quorate::volumes::volume::{BACKUP_REQUEST, Fill, PROVISIONER, generation, newer_generation, owner};
 use quorate_reflector::client::text;
 use quorate_restic::record::{Condition, ENABLED, INTERVAL, Record};
 use serde_json::Value;
@@ -24,6 +24,7 @@ pub(crate) struct Volume {
     pub(crate) generation: u64,
     /// Its node has yet to restore or clone its data.
     pub(crate) is_filling: bool,
+    pub(crate) newer_generation: Option<u64>,
     pub(crate) class: String,
     pub(crate) claim_namespace: String,
     pub(crate) claim_name: String,
@@ -76,6 +77,7 @@ impl Volume {
             node: owner(&annotations).cloned(),
             generation: generation(&annotations),
             is_filling: Fill::of(&annotations).is_some_and(|fill| fill != Fill::Done),
+            newer_generation: newer_generation(&annotations),
             class: field("/spec/storageClassName"),
             claim_namespace: field("/spec/claimRef/namespace"),
             claim_name: field("/spec/claimRef/name"),
@@ -85,13 +87,18 @@ impl Volume {
         }
     }
 
+    /// Newer data is known, so a backup of the owner's would pass for the newest.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.newer_generation.is_some()
+    }
+
     pub(crate) fn has_open_request(&self) -> bool {
         !self.request.is_empty() && self.record.last.as_ref().is_none_or(|last| last.request != self.request)
     }
 
-    /// An upload from before the volume changed nodes does not count.
+    /// An upload from before the volume changed nodes does not count, nor does one of outdated data.
     pub(crate) fn is_uploading(&self) -> bool {
-        self.record.upload.as_ref().is_some_and(|upload| upload.generation == self.generation)
+        !self.is_superseded() && self.record.upload.as_ref().is_some_and(|upload| upload.generation == self.generation)
     }
 }
 

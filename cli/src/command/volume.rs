@@ -7,7 +7,7 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use quorate_env::Env;
 use quorate_operations::volumes::inventory;
-use quorate_operations::volumes::plan::{self, Mode, Options};
+use quorate_operations::volumes::plan::{self, Mode, Options, Origin};
 use quorate_operations::volumes::relocate::{self, Relocation};
 use quorate_reflector::client::Client;
 use quorate_terminal::answer::say;
@@ -23,7 +23,7 @@ pub(crate) enum Volume {
     List(List),
     /// Delete volumes from the trash for good.
     Purge(Purge),
-    /// Restore the claims of a lost node from their last backup, on another node.
+    /// Restore the claims of a lost node from their last backup, on another node; or, after a restore of the store, use their newest directory.
     Recover(Recover),
     /// Move claims to another node without loss; their pods stop for the last backup and the restore.
     Move(Move),
@@ -80,9 +80,12 @@ struct Destination {
     /// The namespace [default for named claims: that of the kubeconfig's context].
     #[arg(long, short)]
     namespace: Option<String>,
-    /// The new node [default: a ready one that the pods' selectors and tolerations allow].
+    /// The new node [default: a ready one where the pods can run].
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
+    /// Take the node of --to although the pods do not seem to fit there, and do not check its restic and disk space first.
+    #[arg(long)]
+    skip_checks: bool,
     /// How long to wait for a claim's backups, and for its restore.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = flags::duration)]
     timeout: Duration,
@@ -92,12 +95,18 @@ struct Destination {
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// The claims. Their Node must be deleted, or tainted node.kubernetes.io/out-of-service.
+    /// The claims. They must be superseded, or their Node deleted or tainted node.kubernetes.io/out-of-service.
     #[arg(value_name = "CLAIM", required_unless_present = "all")]
     claims: Vec<String>,
-    /// Every claim of such a node.
+    /// Every such claim.
     #[arg(long, conflicts_with = "claims")]
     all: bool,
+    /// Restore a superseded claim from its last backup, although a node may have newer data.
+    #[arg(long)]
+    from_backup: bool,
+    /// Use this node's directory or outdated copy for a superseded claim, although another node may have newer data.
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["from_backup", "all", "to"])]
+    from_node: Option<String>,
     #[command(flatten)]
     destination: Destination,
 }
@@ -118,9 +127,12 @@ pub(crate) fn run(command: &Volume) -> anyhow::Result<()> {
     match command {
         Volume::List(flags) => command::block_on(list(flags)),
         Volume::Purge(flags) => command::block_on(purge(flags)),
-        Volume::Recover(flags) => command::block_on(relocate(Mode::Recover, &flags.claims, &flags.destination)),
+        Volume::Recover(flags) => {
+            let origin = flags.from_node.clone().map(Origin::Node).or(flags.from_backup.then_some(Origin::Backup));
+            command::block_on(relocate(Mode::Recover, origin, &flags.claims, &flags.destination))
+        }
         Volume::Move(flags) => {
-            command::block_on(relocate(Mode::Move { force: flags.force }, &flags.claims, &flags.destination))
+            command::block_on(relocate(Mode::Move { force: flags.force }, None, &flags.claims, &flags.destination))
         }
     }
 }
@@ -165,25 +177,32 @@ async fn purge(flags: &Purge) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn relocate(mode: Mode, claims: &[String], flags: &Destination) -> anyhow::Result<()> {
+async fn relocate(mode: Mode, origin: Option<Origin>, claims: &[String], flags: &Destination) -> anyhow::Result<()> {
     let (client, default_namespace) = connect(flags.change.kubeconfig.clone()).await?;
     let namespace = flags.namespace.as_deref().unwrap_or(if claims.is_empty() { "" } else { &default_namespace });
     let claims = claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
     let cluster = relocate::read(&client, namespace).await?;
-    let plan = plan::plan(&cluster, &Options { mode, claims, target: flags.to.clone() })?;
+    let skips_checks = flags.skip_checks;
+    let plan = plan::plan(&cluster, &Options { mode, claims, target: flags.to.clone(), origin, skips_checks })?;
 
     let now = client.env().clock.wall();
     for line in plan.transfers.iter().flat_map(|transfer| transfer.describe(mode, now)).chain(plan.refusals.clone()) {
         say(escape::line(&line))?;
     }
-    if plan.transfers.is_empty() && plan.refusals.is_empty() {
-        say("no claim is on a node that is deleted or tainted node.kubernetes.io/out-of-service")?;
+    for claim in &plan.in_place {
+        say(escape::line(&format!("{claim} is on that node already")))?;
+    }
+    if plan.transfers.is_empty() && plan.refusals.is_empty() && plan.in_place.is_empty() {
+        say("no claim is superseded, or on a node that is deleted or tainted node.kubernetes.io/out-of-service")?;
     }
 
     if flags.change.is_confirmed(!plan.transfers.is_empty())? {
         // A closed output must not end a move half way.
         let progress = |line: &str| drop(say(escape::line(line)));
-        Box::pin(Relocation { client: &client, mode, timeout: flags.timeout, progress }.run(&plan.transfers)).await?;
+        Box::pin(
+            Relocation { client: &client, mode, timeout: flags.timeout, skips_checks, progress }.run(&plan.transfers),
+        )
+        .await?;
         say("A former node keeps its outdated copy until you delete it with `quorate volume purge`.")?;
     }
     ensure!(plan.refusals.is_empty(), "claims that cannot be recovered: {}; see above", plan.refusals.len());

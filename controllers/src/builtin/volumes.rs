@@ -18,6 +18,7 @@ pub(crate) mod attach;
 pub(crate) mod binder;
 pub(crate) mod default_class;
 pub(crate) mod ephemeral;
+pub(crate) mod generations;
 pub(crate) mod lifecycle;
 pub(crate) mod placement;
 pub(crate) mod provision;

@@ -1,11 +1,13 @@
 //! Backs up the volumes that the leader lists on the Node, one group at a time.
 //!
 //! The list only wakes this task: the leader decides again when a backup begins. Volumes that share a pod are copied at one
-//! instant, and are reported only after all of them are uploaded, so that their latest backups belong together.
+//! instant, and are reported only after all of them are uploaded, so that their latest backups belong together. Volumes
+//! that no pod can write to need no copy.
 
 mod size;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,22 +122,34 @@ impl Uploader {
     async fn copy_and_upload(&self, uploads: &[Upload]) -> Result<Vec<Snapshot>, String> {
         // Before any pod is paused.
         quorate_restic::version(&self.api.env().clock).await.map_err(|error| error.to_string())?;
+        self.volumes.check_roll_call().await.map_err(|error| error.to_string())?;
+        for Upload { remote, job, .. } in uploads {
+            remote.prepare(job).await.map_err(|error| error.to_string())?;
+        }
 
         let ids: Vec<VolumeId> = uploads
             .iter()
             .map(|upload| VolumeId { name: upload.volume.clone(), generation: upload.job.generation })
             .collect();
-        let copy = self.volumes.instant_copy(&ids).await.map_err(|error| error.to_string())?;
-
-        let mut snapshots = Vec::new();
-        for Upload { volume, remote, job } in uploads {
-            let path = copy.path(volume);
-            let bytes = blocking(move || size::measure(&path)).await.map_err(|error| error.to_string())?;
-            let id = remote.upload(job, &copy.path(volume)).await.map_err(|error| error.to_string())?;
-
-            tracing::info!(volume, snapshot = id, bytes, pause = ?copy.pause, "uploaded a volume's backup");
-            snapshots.push(Snapshot { id, bytes });
+        let in_place = |volumes: PathBuf| upload_all(uploads, move |name| volumes.join(name));
+        if let Some(snapshots) = Box::pin(self.volumes.read_unused(&ids, in_place)).await? {
+            return Ok(snapshots);
         }
-        Ok(snapshots)
+
+        let copy = self.volumes.instant_copy(&ids).await.map_err(|error| error.to_string())?;
+        Box::pin(upload_all(uploads, |name| copy.path(name))).await
     }
+}
+
+async fn upload_all(uploads: &[Upload], directory: impl Fn(&str) -> PathBuf) -> Result<Vec<Snapshot>, String> {
+    let mut snapshots = Vec::new();
+    for Upload { volume, remote, job } in uploads {
+        let path = directory(volume);
+        let bytes = blocking(move || size::measure(&path)).await.map_err(|error| error.to_string())?;
+        let id = remote.upload(job, &directory(volume)).await.map_err(|error| error.to_string())?;
+
+        tracing::info!(volume, snapshot = id, bytes, "uploaded a volume's backup");
+        snapshots.push(Snapshot { id, bytes });
+    }
+    Ok(snapshots)
 }

@@ -37,9 +37,11 @@ mod damaged;
 mod directories;
 mod error;
 mod expansion;
+mod holdings;
 mod instant_copy;
 mod local;
 mod monitor;
+mod moves;
 mod nfs;
 pub(crate) mod node_object;
 mod ownership;
@@ -84,6 +86,8 @@ pub(crate) struct Persistent {
     locks: KeyedSemaphore<1>,
     /// Identifies this data directory.
     installation: Option<String>,
+    /// The id of the cluster in which the directories were last known to be current.
+    confirmed_cluster: Mutex<Option<String>>,
     cgroup_root: String,
     space: Mutex<Space>,
     /// Distinguishes this agent's scratch directories from leftovers.
@@ -167,8 +171,12 @@ impl Persistent {
         let released: Vec<Key> =
             records.iter().filter(|(_, own)| own.is_released).map(|(key, _)| key.clone()).collect();
         let mut installation = None;
+        let mut confirmed_cluster = None;
         let mut scratch_prefix = String::new();
         if !is_simulated {
+            let marks = root.clone();
+            confirmed_cluster = blocking(move || directories::confirmed_cluster(&marks)).await;
+
             let (root, now) = (root.clone(), env.clock.wall());
             match blocking(move || directories::begin(&root, now)).await {
                 Ok(first_start) => installation = first_start.map(|time| time.to_string()),
@@ -183,6 +191,7 @@ impl Persistent {
             drivers: Arc::new(Drivers::new(config.name.clone(), &root, api.clone(), env.clock.clone())),
             node: config.name.clone(),
             installation,
+            confirmed_cluster: Mutex::new(confirmed_cluster),
             cgroup_root: config.resources.cgroup_root.clone(),
             space: Mutex::new(Space { root: root.clone(), hard: config.eviction.hard.clone(), soft: None }),
             scratch_prefix,
@@ -206,6 +215,7 @@ impl Persistent {
             scope.spawn_until_cancelled("volume-copies", Arc::clone(&this).clean_up_copies());
             scope.spawn_lasting_until_cancelled("volume-trash", Arc::clone(&this).keep_space_free());
             scope.spawn_lasting_until_cancelled("volume-requests", Arc::clone(&this).follow_built_in(own_node.clone()));
+            scope.spawn_lasting_until_cancelled("volume-checks", Arc::clone(&this).follow_checks(own_node.clone()));
         }
         let (follower, drivers) = (Arc::clone(&this), this.drivers());
         scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node(own_node).await });

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use jiff::Timestamp;
 use quorate_api::quorate::volumes::annotations;
+use quorate_api::quorate::volumes::holdings::{HOLDING_PREFIX, Holding};
 use quorate_api::quorate::volumes::node::{self, PURGE_PREFIX, TrashEntry};
 use quorate_api::quorate::volumes::volume::{self, Fill, MOVING_UNTIL, VolumeId};
 use quorate_reflector::client::{Client, text};
@@ -17,7 +18,7 @@ use crate::table::table;
 
 const PURGE_LIMIT: Duration = Duration::from_mins(2);
 
-/// A volume, or an entry of a node's trash.
+/// A volume, a directory that the store does not know, or an entry of a node's trash.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Row {
@@ -35,8 +36,9 @@ impl Row {
     fn of_volume(volume: &Value) -> Option<Self> {
         let annotations = annotations(volume);
         let state = match Fill::of(&annotations) {
-            _ if annotations.contains_key(MOVING_UNTIL) => "moving",
-            Some(Fill::Trash | Fill::Backup) => "restoring",
+            _ if volume::newer_generation(&annotations).is_some() => "superseded",
+            None | Some(Fill::Done) if annotations.contains_key(MOVING_UNTIL) => "moving",
+            Some(Fill::Trash | Fill::Backup | Fill::Kept) => "restoring",
             Some(Fill::Clone(_)) => "cloning",
             Some(Fill::Done) | None => text(volume, "/status/phase"),
         };
@@ -64,6 +66,24 @@ impl Row {
         }
     }
 
+    /// A directory that is newer than its PersistentVolume says, or that has none.
+    fn of_holding(node: &Value, volume: &str, holding: Holding, volumes: &[Value]) -> Option<Self> {
+        let known = volumes.iter().find(|known| name(known) == volume);
+        let is_accounted_for = known.is_some_and(|known| {
+            owner(known) == Some(name(node)) || volume::generation(&annotations(known)) >= holding.generation
+        });
+
+        (holding.has_data && !is_accounted_for).then(|| Self {
+            claim: known.map(claim_of).unwrap_or_default(),
+            volume: volume.to_owned(),
+            generation: holding.generation,
+            node: name(node).to_owned(),
+            state: if known.is_some() { "newer" } else { "unclaimed" }.to_owned(),
+            last_backup: None,
+            trash: None,
+        })
+    }
+
     fn id(&self) -> VolumeId {
         VolumeId { name: self.volume.clone(), generation: self.generation }
     }
@@ -74,7 +94,12 @@ pub async fn list(client: &Client, namespace: Option<&str>, on_node: Option<&str
     let volumes = client.list(&VOLUMES, "", "").await?.items;
     let mut rows: Vec<Row> = volumes.iter().filter_map(Row::of_volume).collect();
     for node in &client.list(&NODES, "", "").await?.items {
-        rows.extend(node::trash(&annotations(node)).into_iter().map(|(id, entry)| Row::of_trash(node, id, entry)));
+        let annotations = annotations(node);
+        let held = annotations.keys().filter_map(|key| key.strip_prefix(HOLDING_PREFIX));
+        rows.extend(
+            held.filter_map(|volume| Row::of_holding(node, volume, Holding::of(&annotations, volume)?, &volumes)),
+        );
+        rows.extend(node::trash(&annotations).into_iter().map(|(id, entry)| Row::of_trash(node, id, entry)));
     }
 
     rows.retain(|row| namespace.is_none() || row.claim.split('/').next() == namespace);
@@ -119,10 +144,13 @@ pub async fn select_trash(client: &Client, mut rows: Vec<Row>, volumes: &[String
     }
 
     let live = client.list(&VOLUMES, "", "").await?.items;
-    let mut restoring = live.iter().filter_map(Row::of_volume).filter(|volume| volume.state == "restoring");
+    let mut restoring = live
+        .iter()
+        .filter_map(Row::of_volume)
+        .filter(|volume| ["restoring", "superseded"].contains(&volume.state.as_str()));
     match restoring.find(|volume| rows.iter().any(|row| row.volume == volume.volume)) {
         Some(Row { claim, .. }) => Err(anyhow!(
-            "claim {claim} is being restored, so the trash may have its only copy; wait for it, or name other volumes"
+            "claim {claim} is not restored yet, so the trash may have its only copy; wait for it or recover it, or name other volumes"
         )),
         None => Ok(rows),
     }

@@ -2,6 +2,7 @@
 //!
 //! A pod runs on one node, so volumes that share a pod go together, whether or not the user has named them all.
 
+mod superseded;
 #[cfg(test)]
 mod tests;
 
@@ -9,15 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use quorate_api::placement::{Taint, Toleration, chooses_node};
 use quorate_api::quorate::volumes::annotations;
-use quorate_api::quorate::volumes::volume::{self, Fill, MOVING_UNTIL};
+use quorate_api::quorate::volumes::volume::{self, Fill};
+use quorate_api::requests::Resources;
 use quorate_reflector::client::{items, text};
 use quorate_restic::record::Record;
-use serde::Deserialize;
 use serde_json::Value;
 
-use super::{awaits_restore, claim_of, is_lost, is_supported_by, name, owner, uses};
+use super::fit::{self, hard_taints};
+use super::{awaits_restore, claim_of, is_lost, is_supported_by, moved_from, name, owner, uses};
 
 /// In one error message.
 const OBJECTIONS_MAX: usize = 6;
@@ -25,19 +26,30 @@ const FAILED_TRIAL: &str = ", and THAT BACKUP FAILED ITS TRIAL RESTORE: bring th
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// From the last backup, because the node is lost.
+    /// From the last backup, because the node is lost; or from the newest directory, because the store was restored.
     Recover,
     /// Through a backup that is made while the pods are stopped. `force` stops pods that nothing replaces, or that a
     /// disruption budget protects.
     Move { force: bool },
 }
 
+/// The data that a user prefers to the newest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Backup,
+    /// That node's directory, or its copy in the trash.
+    Node(String),
+}
+
 #[derive(Debug)]
 pub struct Options {
     pub mode: Mode,
-    /// `NAMESPACE/NAME`. Without any: all claims whose node is lost.
+    /// `NAMESPACE/NAME`. Without any: all claims whose node is lost, or that are superseded.
     pub claims: Vec<String>,
     pub target: Option<String>,
+    pub origin: Option<Origin>,
+    /// The named target is taken although the pods do not seem to fit.
+    pub skips_checks: bool,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +57,11 @@ pub struct Cluster {
     pub(super) nodes: Vec<Value>,
     /// The bound built-in volumes of the namespaces in question.
     pub(super) volumes: Vec<Value>,
+    /// Their bound volumes of other provisioners.
+    pub(super) other_volumes: Vec<Value>,
     pub(super) pods: Vec<Value>,
+    /// What the pods of all namespaces request, by node.
+    pub(super) requested: BTreeMap<String, Resources>,
 }
 
 /// Volumes that go to one node together.
@@ -53,7 +69,10 @@ pub struct Cluster {
 pub struct Transfer {
     pub(super) volumes: Vec<Value>,
     pub(super) target: Value,
-    pods: Vec<Value>,
+    pub(super) pods: Vec<Value>,
+    pub(super) fill: Fill,
+    /// False if an interrupted command has already brought other volumes of these pods to the target.
+    pub(super) is_whole: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +80,8 @@ pub struct Plan {
     pub transfers: Vec<Transfer>,
     /// Why other claims of lost nodes stay where they are.
     pub refusals: Vec<String>,
+    /// The claims that are on the wanted node already.
+    pub in_place: Vec<String>,
 }
 
 pub fn plan(cluster: &Cluster, options: &Options) -> anyhow::Result<Plan> {
@@ -72,8 +93,9 @@ pub fn plan(cluster: &Cluster, options: &Options) -> anyhow::Result<Plan> {
         })?);
     }
     if chosen.is_empty() {
+        let is_stranded = |volume: &Value| is_lost(cluster.node_of(volume)) && !cluster.is_ephemeral(volume);
         chosen.extend(
-            cluster.volumes.iter().filter(|volume| is_lost(cluster.node_of(volume)) && !cluster.is_ephemeral(volume)),
+            cluster.volumes.iter().filter(|volume| is_stranded(volume) || superseded::applies(volume, options)),
         );
     }
 
@@ -86,9 +108,11 @@ pub fn plan(cluster: &Cluster, options: &Options) -> anyhow::Result<Plan> {
         let group = cluster.group_of(volume);
         seen.extend(group.volumes.iter().copied().map(name));
 
-        match transfer(cluster, options, &group, &plan.transfers).with_context(|| format!("claim {}", claim_of(volume)))
+        match transfers(cluster, options, &group, &plan.transfers)
+            .with_context(|| format!("claim {}", claim_of(volume)))
         {
-            Ok(transfer) => plan.transfers.push(transfer),
+            Ok(transfers) if transfers.is_empty() => plan.in_place.push(claim_of(volume)),
+            Ok(transfers) => plan.transfers.extend(transfers),
             Err(error) if options.claims.is_empty() => plan.refusals.push(format!("{error:#}")),
             Err(error) => return Err(error),
         }
@@ -141,19 +165,50 @@ impl Cluster {
     }
 }
 
-fn transfer(cluster: &Cluster, options: &Options, group: &Group<'_>, planned: &[Transfer]) -> anyhow::Result<Transfer> {
+fn transfers(
+    cluster: &Cluster,
+    options: &Options,
+    group: &Group<'_>,
+    planned: &[Transfer],
+) -> anyhow::Result<Vec<Transfer>> {
+    let undecided = group.volumes.iter().filter(|volume| superseded::applies(volume, options));
+    let decided = undecided.map(|volume| superseded::transfer(cluster, options, volume, group, planned));
+    let decided = decided.collect::<anyhow::Result<Vec<_>>>()?;
+    if !decided.is_empty() {
+        return Ok(decided);
+    }
+
+    ensure!(
+        !matches!(options.origin, Some(Origin::Node(_))),
+        "no newer data of it is known and no restore is pending; leave out --from-node"
+    );
+    Ok(Vec::from_iter(transfer(cluster, options, group, planned)?))
+}
+
+/// `None` if there is nothing left to do.
+fn transfer(
+    cluster: &Cluster,
+    options: &Options,
+    group: &Group<'_>,
+    planned: &[Transfer],
+) -> anyhow::Result<Option<Transfer>> {
     ensure!(!cluster.is_ephemeral(group.volumes[0]), "it is an ephemeral volume, which is deleted with its pod");
 
-    // A command that was interrupted has left the group on two nodes.
-    let is_split = group.volumes.iter().any(|volume| owner(volume) != owner(group.volumes[0]));
+    // A command that was interrupted has left the group on two nodes, or with its restore pending.
+    let is_unfinished = |volume: &Value| options.mode != Mode::Recover && awaits_restore(volume);
+    let is_interrupted = group.volumes.iter().any(|volume| {
+        owner(volume) != owner(group.volumes[0]) || (is_unfinished(volume) && moved_from(volume).is_some())
+    });
     let newest = group.volumes.iter().max_by_key(|volume| volume::generation(&annotations(volume)));
-    let begun = newest.and_then(|volume| cluster.node_of(volume)).filter(|node| is_split && !is_lost(Some(node)));
+    let begun = newest.and_then(|volume| cluster.node_of(volume)).filter(|node| is_interrupted && !is_lost(Some(node)));
 
-    let is_leaving = |volume: &Value, target: Option<&str>| owner(volume) != target || is_lost(cluster.node_of(volume));
     let fixed = options.target.as_deref().or(begun.map(name));
-    let volumes: Vec<Value> =
-        group.volumes.iter().copied().filter(|volume| is_leaving(volume, fixed)).cloned().collect();
-    ensure!(!volumes.is_empty(), "it is on node {:?} already", fixed.unwrap_or_default());
+    let is_due = |volume: &Value| owner(volume) != fixed || is_lost(cluster.node_of(volume)) || is_unfinished(volume);
+    let volumes: Vec<Value> = group.volumes.iter().copied().filter(|volume| is_due(volume)).cloned().collect();
+    if volumes.is_empty() {
+        ensure!(options.mode != Mode::Recover, "it is on node {:?} already", fixed.unwrap_or_default());
+        return Ok(None);
+    }
     for volume in volumes.iter().filter(|volume| !awaits_restore(volume)) {
         check_source(volume, cluster.node_of(volume), options)?;
         if let Some(clone) = cluster.pending_clone(volume).filter(|_| options.mode != Mode::Recover) {
@@ -170,14 +225,22 @@ fn transfer(cluster: &Cluster, options: &Options, group: &Group<'_>, planned: &[
             let node = cluster.node(wanted).with_context(|| format!("node {wanted:?} does not exist"))?;
             // A node that has lost only its disk gets the data back before its taint is removed.
             let is_in_place = volumes.iter().all(|volume| owner(volume) == Some(wanted));
-            if let Some(why) = cannot_restore(node).or_else(|| cannot_run(node, group).filter(|_| !is_in_place)) {
+            if let Some(why) = cannot_restore(node) {
                 bail!("node {wanted:?} {why}; choose another with --to");
+            }
+            if let Some(why) =
+                cannot_run(cluster, options, node, group).filter(|_| !is_in_place && !options.skips_checks)
+            {
+                bail!("node {wanted:?} {why}; choose another with --to, or pass --skip-checks");
             }
             node
         }
-        None => choose_target(cluster, group, planned)?,
+        None => choose_target(cluster, options, group, planned)?,
     };
-    Ok(Transfer { volumes, target: target.clone(), pods: group.pods.iter().copied().cloned().collect() })
+
+    let is_whole = volumes.len() == group.volumes.len();
+    let pods = group.pods.iter().copied().cloned().collect();
+    Ok(Some(Transfer { volumes, target: target.clone(), pods, fill: Fill::Backup, is_whole }))
 }
 
 fn check_source(volume: &Value, node: Option<&Value>, options: &Options) -> anyhow::Result<()> {
@@ -202,10 +265,6 @@ fn check_source(volume: &Value, node: Option<&Value>, options: &Options) -> anyh
     if let Some(why) = cannot_restore(node) {
         bail!("its node {source:?} {why}, and cannot make the last backup");
     }
-    ensure!(
-        !annotations(volume).contains_key(MOVING_UNTIL),
-        "another move has it; one that was killed expires within a minute"
-    );
     Ok(())
 }
 
@@ -220,31 +279,25 @@ pub(super) fn cannot_restore(node: &Value) -> Option<String> {
     (!is_supported_by(node)).then(|| "is simulated or needs an upgrade".to_owned())
 }
 
-fn cannot_run(node: &Value, group: &Group<'_>) -> Option<String> {
-    if is_lost(Some(node)) || node["spec"]["unschedulable"] == true {
-        return Some("is cordoned or out of service".to_owned());
+fn cannot_run(cluster: &Cluster, options: &Options, node: &Value, group: &Group<'_>) -> Option<String> {
+    let excluded = fit::excludes(node, &group.pods, &cluster.other_volumes);
+
+    // The pods of a lost node are down anyway, and other pods come and go.
+    if excluded.is_some() || options.mode == Mode::Recover {
+        return excluded;
     }
-
-    let labels = BTreeMap::<String, String>::deserialize(&node["metadata"]["labels"]).unwrap_or_default();
-    group.pods.iter().find_map(|pod| {
-        if !chooses_node(pod["spec"].as_object()?, name(node), &labels) {
-            return Some(format!("does not match the node selector or affinity of pod {}", name(pod)));
-        }
-        let tolerations = items(pod, "/spec/tolerations");
-        let taint = hard_taints(node)
-            .find(|taint| !tolerations.iter().any(|own| Toleration::from_json(own).tolerates(*taint)))?;
-        Some(format!("has the taint {}, which pod {} does not tolerate", taint.key, name(pod)))
-    })
-}
-
-fn hard_taints(node: &Value) -> impl Iterator<Item = Taint<'_>> {
-    let taints = items(node, "/spec/taints").iter().filter(|taint| taint["effect"] != "PreferNoSchedule");
-    taints.map(|taint| Taint { key: text(taint, "/key"), value: text(taint, "/value"), effect: text(taint, "/effect") })
+    fit::lacks_resources(node, &group.pods, cluster.requested.get(name(node)))
+        .or_else(|| fit::has_rival(node, &group.pods, &cluster.pods, &cluster.nodes))
 }
 
 /// Pods that do not exist yet may need two volumes together, or two replicas apart. So a namespace's volumes of one node
 /// stay together, and claims whose names differ only in their ordinal are spread.
-fn choose_target<'a>(cluster: &'a Cluster, group: &Group<'_>, planned: &[Transfer]) -> anyhow::Result<&'a Value> {
+fn choose_target<'a>(
+    cluster: &'a Cluster,
+    options: &Options,
+    group: &Group<'_>,
+    planned: &[Transfer],
+) -> anyhow::Result<&'a Value> {
     let first = group.volumes[0];
     let origin = |volume: &Value| (owner(volume).map(str::to_owned), volume["spec"]["claimRef"]["namespace"].clone());
     let stem = |volume: &Value| claim_of(volume).trim_end_matches(|last: char| last.is_ascii_digit()).to_owned();
@@ -261,13 +314,16 @@ fn choose_target<'a>(cluster: &'a Cluster, group: &Group<'_>, planned: &[Transfe
     let mut candidates = Vec::new();
     let mut objections = vec!["no other node can take it".to_owned()];
     for node in cluster.nodes.iter().filter(|node| Some(name(node)) != owner(first)) {
-        match cannot_restore(node).or_else(|| cannot_run(node, group)) {
+        match cannot_restore(node).or_else(|| cannot_run(cluster, options, node, group)) {
             None => candidates.push(node),
             Some(why) => objections.push(format!("{} {why}", name(node))),
         }
     }
     objections.truncate(OBJECTIONS_MAX);
-    candidates.into_iter().min_by_key(|node| rank(node)).with_context(|| objections.join("; "))
+    candidates
+        .into_iter()
+        .min_by_key(|node| rank(node))
+        .with_context(|| objections.join("; ") + "; to insist on one, pass --to NODE --skip-checks")
 }
 
 impl Transfer {
@@ -276,7 +332,12 @@ impl Transfer {
         let volumes = self.volumes.iter().map(|volume| {
             let record = Record::of(volume);
             let loss = match record.last {
-                _ if mode != Mode::Recover && !awaits_restore(volume) => "nothing is lost".to_owned(),
+                _ if self.fill == Fill::Kept => {
+                    "that node's own data is used, and any other goes to the trash".to_owned()
+                }
+                _ if mode != Mode::Recover && (!awaits_restore(volume) || moved_from(volume).is_some()) => {
+                    "nothing is lost".to_owned()
+                }
                 Some(backup) => {
                     let age = jiff::SignedDuration::from_secs(now.duration_since(backup.time).as_secs().max(0));
                     let doubt = if record.damaged_repository == Some(backup.repository) { FAILED_TRIAL } else { "" };

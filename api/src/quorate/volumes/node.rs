@@ -12,6 +12,8 @@ use super::volume::{INSTALLATION, Spec, VolumeId};
 
 /// In `status.declaredFeatures`, which an older agent overwrites, whereas annotations outlast a downgrade.
 pub const FEATURE: &str = "QuorateVolumeRequests";
+/// Beside [`FEATURE`]: the agent answers a [`Check`], reports its holdings, and knows `Fill::Kept`.
+pub const CHECKS_FEATURE: &str = "QuorateVolumeChecks";
 /// Where the agent keeps the directories.
 pub const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
 /// The volumes that the node should back up, separated by commas, the most urgent first.
@@ -28,6 +30,24 @@ pub const REQUEST_PREFIX: &str = "request.volumes.quorate.io/";
 pub const TRASH_PREFIX: &str = "trash.volumes.quorate.io/";
 /// Followed by a [`VolumeId`]. The value is the entry's `since`, so that a late request spares a later entry.
 pub const PURGE_PREFIX: &str = "purge.volumes.quorate.io/";
+/// Followed by a volume's name. The value is a [`Check`].
+pub const CHECK_PREFIX: &str = "check.volumes.quorate.io/";
+
+/// `quorate volume move` asks whether the node can take part. The answer's error says why not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    pub id: String,
+    pub answer: Option<Result<Readiness, String>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Readiness {
+    /// The disk space that a restore may take.
+    pub spare_bytes: u64,
+    /// What the node's directory of the volume takes.
+    pub volume_bytes: u64,
+}
 
 /// A deletion through the trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use super::Annotations;
+use super::holdings::{Holding, RollCall};
 use super::node::{self, Deletion, Outcome, Request, Task, TrashEntry};
 use super::volume::{self, Spec, VolumeId};
 
@@ -26,4 +27,10 @@ fn stored_annotations_are_read() {
 
     let entry = TrashEntry { claim: claim(), since: time, expires: Some(time), bytes: 4096 };
     assert_eq!(node::trash(&golden["node"]), [(VolumeId::of("v", &golden["volume"]), entry)].into());
+
+    assert_eq!(volume::newer_generation(&golden["volume"]), Some(9));
+    assert_eq!(Holding::of(&golden["node"], "v"), Some(Holding { generation: 5, has_data: true }));
+    assert_eq!(Holding::newest(&golden["node"], "v"), Some(Holding { generation: 7, has_data: true }));
+    assert_eq!(Holding::newest(&golden["node"], "moved"), Some(Holding { generation: 9, has_data: false }));
+    assert_eq!(RollCall::of(&golden["node"]), Some(RollCall { cluster: "1f", is_waiting: true }));
 }

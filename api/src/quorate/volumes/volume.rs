@@ -27,6 +27,10 @@ pub const INSTALLATION: &str = "quorate.io/installation";
 pub const FORMER_NODES: &str = "quorate.io/former-nodes";
 /// While it is set, no further pod mounts the volume. A controller removes it at that time.
 pub const MOVING_UNTIL: &str = "quorate.io/moving-until";
+/// The node that a move has left. It keeps its directory in place until the move can no longer fail.
+pub const MOVED_FROM: &str = "quorate.io/moved-from";
+/// A node knows of this generation. While it is higher than [`GENERATION`], no pod mounts the volume and no backup is made.
+pub const NEWER_GENERATION: &str = "quorate.io/newer-generation";
 /// How long this volume stays in the trash, whatever its class says.
 pub const TRASH_SECONDS: &str = "quorate.io/trash-seconds";
 /// The leader's record of the volume's backups.
@@ -67,6 +71,8 @@ pub enum Fill {
     Trash,
     Clone(VolumeId),
     Backup,
+    /// The node's own directory of an earlier generation, or else its latest in the trash.
+    Kept,
     /// The node has reported that the data is in place.
     Done,
 }
@@ -77,6 +83,7 @@ impl Fill {
         Some(match annotations.get(FILL)?.as_str() {
             "trash" => Self::Trash,
             "backup" => Self::Backup,
+            "kept" => Self::Kept,
             other => other.strip_prefix("clone:").and_then(VolumeId::parse).map_or(Self::Done, Self::Clone),
         })
     }
@@ -88,6 +95,7 @@ impl fmt::Display for Fill {
             Self::Trash => formatter.write_str("trash"),
             Self::Clone(source) => write!(formatter, "clone:{source}"),
             Self::Backup => formatter.write_str("backup"),
+            Self::Kept => formatter.write_str("kept"),
             Self::Done => formatter.write_str("done"),
         }
     }
@@ -132,6 +140,19 @@ pub fn owner(annotations: &Annotations) -> Option<&String> {
 
 pub fn generation(annotations: &Annotations) -> u64 {
     annotations.get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+pub fn newer_generation(annotations: &Annotations) -> Option<u64> {
+    annotations.get(NEWER_GENERATION)?.parse().ok().filter(|newer| *newer > generation(annotations))
+}
+
+/// For a volume with a [`newer_generation`]. `claim` is `NAMESPACE/NAME`.
+pub fn superseded_message(claim: &str) -> String {
+    let (namespace, name) = claim.split_once('/').unwrap_or_default();
+    format!(
+        "the volume went to another node after the time that the store was restored to, so this data is outdated; \
+         use the newest with `quorate volume recover {name} --namespace {namespace}`"
+    )
 }
 
 pub fn former_nodes(annotations: &Annotations) -> BTreeSet<&str> {

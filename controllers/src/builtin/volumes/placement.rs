@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_api::name::ObjectKey;
+use quorate_api::quorate::volumes::holdings::{HOLDING_PREFIX, Holding};
 use quorate_api::quorate::volumes::node::{self, Outcome, REQUEST_PREFIX, Request, TRASH_PREFIX, Task, TrashEntry};
 use quorate_api::quorate::volumes::volume::{
-    self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, INSTALLATION, MOVING_UNTIL, Spec, VolumeId,
+    self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, INSTALLATION, MOVED_FROM, MOVING_UNTIL, Spec, VolumeId,
 };
 use serde_json::{Value, json};
 
 use super::reclaim::{annotate, is_to_be_deleted};
-use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, normal, target, warning};
+use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, generations, normal, target, warning};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
@@ -58,7 +59,9 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
 fn volume_named_by(annotation: &str) -> Option<ObjectKey> {
     match annotation.strip_prefix(TRASH_PREFIX) {
         Some(id) => VolumeId::parse(id).map(|id| ObjectKey::cluster(&id.name)),
-        None => annotation.strip_prefix(REQUEST_PREFIX).map(ObjectKey::cluster),
+        None => {
+            annotation.strip_prefix(REQUEST_PREFIX).or(annotation.strip_prefix(HOLDING_PREFIX)).map(ObjectKey::cluster)
+        }
     }
 }
 
@@ -67,7 +70,10 @@ fn is_owned_by(volume: &PersistentVolume, node: &str) -> bool {
 }
 
 fn concerns(volume: &PersistentVolume, node: &Node) -> bool {
-    is_owned_by(volume, node.name()) || volume::former_nodes(volume.annotations()).contains(node.name())
+    // A restored store may not know that the node has had the volume.
+    let has_outdated = Holding::of(node.annotations(), volume.name())
+        .is_some_and(|holding| holding.has_data && holding.generation < volume::generation(volume.annotations()));
+    has_outdated || is_owned_by(volume, node.name()) || volume::former_nodes(volume.annotations()).contains(node.name())
 }
 
 fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
@@ -76,13 +82,19 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let annotation = format!("{REQUEST_PREFIX}{}", key.name);
 
     let mut plan = Plan::nothing();
+    let mut is_superseded = false;
     if let Some(volume) = &volume {
+        let newer = generations::newer_generation(cache, volume);
+        plan.actions.extend(generations::mark(cache, volume, newer));
+        is_superseded = newer.is_some();
+
         plan.actions.extend(delete_stranded_pods(cache, volume));
         end_abandoned_move(volume, pass.now, &mut plan);
     }
 
     for node in cache.nodes.all().iter().filter(|node| answers_requests(node)) {
-        let wanted = volume.as_deref().and_then(|volume| Some((volume, task(cache, volume, node)?)));
+        let wanted =
+            volume.as_deref().filter(|_| !is_superseded).and_then(|volume| Some((volume, task(cache, volume, node)?)));
         match (wanted, Request::of(node.annotations(), &key.name)) {
             (Some((volume, task)), Some(request)) if request.task == task => {
                 plan.actions.extend(follow_up(cache, volume, node, &request));
@@ -109,7 +121,10 @@ fn task(cache: &Cache, volume: &PersistentVolume, node: &Node) -> Option<Task> {
     let created = volume.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let spec = Spec::new(volume.annotations(), claim_name(volume), created);
     if !is_owned_by(volume, node.name()) {
-        return Some(Task::Retire { claim: spec.claim, generation: spec.generation });
+        let is_moving = spec.fill == Some(Fill::Backup) || volume.annotations().contains_key(MOVING_UNTIL);
+        let is_source = volume.annotations().get(MOVED_FROM).is_some_and(|source| source == node.name());
+        let may_return = is_moving && is_source && !is_to_be_deleted(cache, volume);
+        return (!may_return).then_some(Task::Retire { claim: spec.claim, generation: spec.generation });
     }
 
     let is_in_trash = TrashEntry::of(node.annotations(), &VolumeId::of(volume.name(), volume.annotations())).is_some();
@@ -165,7 +180,7 @@ fn set_annotations(volume: &PersistentVolume, annotations: Value) -> Action {
 /// or a move has kept them from starting.
 fn delete_stranded_pods(cache: &Cache, volume: &PersistentVolume) -> Vec<Action> {
     let claim = volume.spec.claim_ref.as_ref().and_then(|own| cache.claims.get(&own.key()));
-    let has_new_owner = Fill::of(volume.annotations()) == Some(Fill::Backup);
+    let has_new_owner = matches!(Fill::of(volume.annotations()), Some(Fill::Backup | Fill::Kept));
     let Some(claim) = claim.as_deref().filter(|claim| has_new_owner && volume.is_for(claim)) else { return Vec::new() };
 
     let stranded = cache.pods.select(claim.namespace(), |pod| {
@@ -176,7 +191,7 @@ fn delete_stranded_pods(cache: &Cache, volume: &PersistentVolume) -> Vec<Action>
     deletions.map(|delete| Action::Delete(Delete { grace_seconds: Some(0), ..delete })).collect()
 }
 
-/// Lets the pods start again where they were, if `quorate volume move` has stopped renewing its deadline.
+/// Lets the pods start again on the present owner, if `quorate volume move` has stopped renewing its deadline.
 fn end_abandoned_move(volume: &PersistentVolume, now: Timestamp, plan: &mut Plan) {
     let Some(deadline) = volume.annotations().get(MOVING_UNTIL) else { return };
     let deadline: Timestamp = deadline.parse().unwrap_or(now);
@@ -188,7 +203,7 @@ fn end_abandoned_move(volume: &PersistentVolume, now: Timestamp, plan: &mut Plan
             warning(
                 volume,
                 "VolumeMoveAbandoned",
-                "`quorate volume move` did not finish; the volume stays on its node",
+                "`quorate volume move` did not finish; the volume stays on its present node",
             ),
         ]),
     }

@@ -2,12 +2,12 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use quorate_api::name::ObjectKey;
-use quorate_api::quorate::volumes::node::{FEATURE, Outcome, Request, decode, encode};
+use quorate_api::quorate::volumes::node::{CHECKS_FEATURE, FEATURE, Outcome, Request, decode, encode};
 use serde_json::{Value, from_value, json};
 
 use super::attach::AttachDetach;
 use super::default_class::DefaultClass;
-use super::{binder, lifecycle, placement, reclaim};
+use super::{binder, generations, lifecycle, placement, reclaim};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::Cache;
 use crate::plan::{Action, Plan};
@@ -267,4 +267,59 @@ fn the_hold_of_a_killed_move_expires() {
     let at = |minutes| described((placement::controller().plan)(&pass(&cache, minutes), &ObjectKey::cluster("v")));
     assert_eq!(at(0), [""; 0]);
     assert_eq!(at(1), ["patch v", "VolumeMoveAbandoned"]);
+}
+
+fn put_reporting_node(cache: &Cache, name: &str, ready: &str, mut annotations: Value) {
+    annotations["quorate.io/installation"] = json!("first");
+    let status =
+        json!({"declaredFeatures": [CHECKS_FEATURE, FEATURE], "conditions": [{"type": "Ready", "status": ready}]});
+    cache
+        .nodes
+        .put(from_value(json!({"metadata": {"name": name, "annotations": annotations}, "status": status})).unwrap());
+}
+
+#[test]
+fn after_a_restore_a_node_waits_until_all_ready_nodes_have_reported_and_its_superseded_volumes_are_marked() {
+    const CALL: &str = "volumes.quorate.io/roll-call";
+    const HOLDING: &str = "holding.volumes.quorate.io/v";
+    let cache = Arc::new(Cache::default());
+    let roll_call = || run(&generations::roll_call_controller(), &cache, &ObjectKey::cluster("new"));
+    let placement = || run(&placement::controller(), &cache, &ObjectKey::cluster("v"));
+    put_annotated_volume(&cache, json!({}));
+    put_reporting_node(&cache, "new", "True", json!({CALL: "b/waiting"}));
+
+    put_reporting_node(&cache, "other", "True", json!({CALL: "a/done"}));
+    assert_eq!(roll_call(), [""; 0]);
+    put_reporting_node(&cache, "other", "Unknown", json!({CALL: "a/done"}));
+    assert_eq!(roll_call(), ["patch new"]);
+
+    put_reporting_node(&cache, "other", "True", json!({CALL: "b/waiting", HOLDING: "7"}));
+    assert_eq!(roll_call(), [""; 0]);
+    assert_eq!(placement(), ["patch v", "VolumeSuperseded"]);
+    put_annotated_volume(&cache, json!({"quorate.io/newer-generation": "7"}));
+    assert_eq!(roll_call(), ["patch new"]);
+
+    cache.nodes.remove(&ObjectKey::cluster("other"), 0);
+    assert_eq!(placement(), [""; 0], "the mark outlasts the node");
+    put_reporting_node(&cache, "new", "True", json!({HOLDING: "8"}));
+    assert_eq!(placement(), ["patch v"], "the volume had come back to its owner");
+}
+
+#[test]
+fn an_older_directory_goes_to_the_trash_unless_a_move_may_return_to_it() {
+    let cache = Arc::new(Cache::default());
+    put_reporting_node(&cache, "old", "True", json!({"holding.volumes.quorate.io/v": "7"}));
+    let planned = |fill: &str, until: Option<&str>| {
+        let mut annotations =
+            json!({"quorate.io/generation": "8", "quorate.io/moved-from": "old", "quorate.io/fill": fill});
+        if let Some(until) = until {
+            annotations["quorate.io/moving-until"] = json!(until);
+        }
+        put_annotated_volume(&cache, annotations);
+        run(&placement::controller(), &cache, &ObjectKey::cluster("v"))
+    };
+
+    assert_eq!(planned("backup", None), [""; 0]);
+    assert_eq!(planned("done", Some("1970-01-01T00:01:00Z")), [""; 0]);
+    assert_eq!(planned("done", None), ["patch old"]);
 }

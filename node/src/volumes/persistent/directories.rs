@@ -1,12 +1,14 @@
 //! The directories of the built-in class. One that has existed is never made anew: an empty one in its place would make a
 //! database start afresh. So each is marked outside `volumes`, which may be a disk that failed to mount.
 
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_api::quorate::volumes::holdings::Holding;
 use quorate_api::quorate::volumes::node::TrashEntry;
 use quorate_api::quorate::volumes::volume::{Fill, Spec, VolumeId};
 use quorate_env::durable::{self, Access};
@@ -17,16 +19,20 @@ use crate::volumes::{DIRECTORY_MODE, remove};
 const MARKS: &str = "volumes-created";
 /// Among the marks: when this node directory was first used. An older volume was made for an earlier installation.
 const SINCE: &str = ".since";
+/// Among the marks: the id of the cluster in which the directories were last known to be current.
+const CLUSTER: &str = ".cluster";
 /// Between the node's clock and the members'.
 const MAX_SKEW: SignedDuration = SignedDuration::from_mins(5);
 /// How long a mark outlasts its directory.
 const MARK_RETENTION: SignedDuration = SignedDuration::from_hours(90 * 24);
 
-/// A mark's content: the generation, then ` filling` while the data is not in place. Release 0.2.0 wrote empty marks.
+/// A mark's content: the generation, then ` filling` while the data is not in place, then ` moved` if another node has that
+/// generation. Release 0.2.0 wrote empty marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     generation: u64,
     is_filling: bool,
+    is_moved: bool,
 }
 
 impl Mark {
@@ -45,11 +51,13 @@ impl Mark {
                 file.display()
             ))
         })?;
-        Ok(Some(Self { generation, is_filling: words.next() == Some("filling") }))
+        let is_filling = words.next() == Some("filling");
+        Ok(Some(Self { generation, is_filling, is_moved: words.next() == Some("moved") }))
     }
 
     fn write(self, root: &Path, name: &str) -> std::io::Result<()> {
-        let text = format!("{}{}", self.generation, if self.is_filling { " filling" } else { "" });
+        let filling = if self.is_filling { " filling" } else { "" };
+        let text = format!("{}{filling}{}", self.generation, if self.is_moved { " moved" } else { "" });
         durable::create_dir_all(&root.join(MARKS), Access::Default)?;
         durable::write(&root.join(MARKS).join(name), text.as_bytes(), Access::Default)
     }
@@ -62,12 +70,49 @@ pub(super) fn path(root: &Path, name: &str) -> PathBuf {
 /// Returns the time of the first start.
 pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<Option<Timestamp>> {
     mark(root, SINCE, &now.to_string())?;
-    for entry in fs::read_dir(root.join(MARKS))?.flatten().filter(|entry| entry.file_name() != SINCE) {
+    for entry in marks(root)? {
         if let Err(error) = expire_mark(root, &entry, now) {
             tracing::warn!(%error, file = %entry.path().display(), "cannot check a volume's mark");
         }
     }
     Ok(first_start(&root.join(MARKS).join(SINCE)))
+}
+
+fn marks(root: &Path) -> std::io::Result<impl Iterator<Item = fs::DirEntry>> {
+    let is_mark = |entry: &fs::DirEntry| super::checked(&entry.file_name().to_string_lossy()).is_ok();
+    Ok(fs::read_dir(root.join(MARKS))?.flatten().filter(is_mark))
+}
+
+pub(super) fn confirmed_cluster(root: &Path) -> Option<String> {
+    match fs::read_to_string(root.join(MARKS).join(CLUSTER)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        // An unreadable id matches no cluster, so the directories are compared again.
+        read => Some(read.unwrap_or_default()),
+    }
+}
+
+pub(super) fn confirm_cluster(root: &Path, cluster: &str) -> std::io::Result<()> {
+    durable::write(&root.join(MARKS).join(CLUSTER), cluster.as_bytes(), Access::Default)
+}
+
+/// By volume, for those that have ever changed nodes. A damaged mark is left out; mounting its volume reports it.
+pub(super) fn holdings(root: &Path) -> std::io::Result<BTreeMap<String, Holding>> {
+    let names = marks(root)?.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let holdings = names.filter_map(|name| holding(root, &name).ok()?.map(|holding| (name, holding)));
+    Ok(holdings.filter(|(_, holding)| holding.generation > 0).collect())
+}
+
+fn holding(root: &Path, name: &str) -> std::io::Result<Option<Holding>> {
+    let Some(Mark { generation, is_filling, is_moved }) = Mark::read(root, name)? else { return Ok(None) };
+    let has_data = !is_moved && path(root, name).try_exists()?;
+    if has_data || is_moved || !is_filling {
+        return Ok(Some(Holding { generation, has_data }));
+    }
+
+    // Release 0.3.0 left only the outdated copy to show that a later generation exists.
+    let copy = trash::get(root, &VolumeId { name: name.to_owned(), generation })?;
+    let is_outdated = copy.is_some_and(|entry| entry.expires.is_none());
+    Ok(is_outdated.then_some(Holding { generation: generation.saturating_add(1), has_data: false }))
 }
 
 fn expire_mark(root: &Path, entry: &fs::DirEntry, now: Timestamp) -> std::io::Result<()> {
@@ -107,6 +152,17 @@ pub(super) fn provide(root: &Path, name: &str, spec: &Spec, now: Timestamp) -> R
     let mark = Mark::read(root, name).map_err(described)?;
     let current = mark.filter(|mark| mark.generation >= spec.generation);
     let has_existed = current.is_some_and(|mark| !mark.is_filling);
+
+    let known = holding(root, name).map_err(described)?;
+    if known.is_some_and(|known| !known.has_data && known.generation > spec.generation) {
+        return Err(PersistentError::Superseded(spec.claim.clone()));
+    }
+    if spec.fill == Some(Fill::Kept) && !has_existed {
+        if !path.try_exists().map_err(described)? && !trash::take_latest(root, name, &path).map_err(described)? {
+            return Err(PersistentError::NotKept(path));
+        }
+        return end_fill(root, &id).map(|()| true).map_err(described);
+    }
 
     if path.try_exists().map_err(described)? {
         // A directory without a mark is on a disk that has outlasted a reinstallation.
@@ -151,12 +207,25 @@ fn is_new(spec: &Spec, first_start: Option<Timestamp>, now: Timestamp) -> bool {
 
 /// From here on, a directory of this name has this generation: a fill puts it there whole, or an administrator creates it.
 pub(super) fn begin_fill(root: &Path, id: &VolumeId) -> std::io::Result<()> {
-    Mark { generation: id.generation, is_filling: true }.write(root, &id.name)
+    Mark { generation: id.generation, is_filling: true, is_moved: false }.write(root, &id.name)
+}
+
+/// Records that another node has this generation, so that a store from before then gets no older data here.
+pub(super) fn note_moved(root: &Path, id: &VolumeId) -> std::io::Result<()> {
+    if Mark::read(root, &id.name)?.is_some_and(|mark| mark.generation >= id.generation) {
+        return Ok(());
+    }
+
+    match (Mark { generation: id.generation, is_filling: true, is_moved: true }).write(root, &id.name) {
+        // The new owner reports the generation too.
+        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+        written => written,
+    }
 }
 
 pub(super) fn end_fill(root: &Path, id: &VolumeId) -> std::io::Result<()> {
     durable::sync(&root.join("volumes"))?;
-    Mark { generation: id.generation, is_filling: false }.write(root, &id.name)
+    Mark { generation: id.generation, is_filling: false, is_moved: false }.write(root, &id.name)
 }
 
 /// The directory's id, if it exists and is of an earlier generation.
@@ -275,13 +344,32 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
         let id = VolumeId { name: "a".to_owned(), generation: 0 };
-        let is_provided = || super::provide(root, "a", &Spec::default(), Timestamp::UNIX_EPOCH).unwrap();
-        assert!(is_provided());
+        let provided = |generation, fill| {
+            let spec = Spec { generation, fill, ..Spec::default() };
+            super::provide(root, "a", &spec, Timestamp::UNIX_EPOCH)
+        };
+        let is_refused = || matches!(provided(0, None), Err(PersistentError::Superseded(_)));
+        let reported = || holdings(root).unwrap()["a"].to_string();
+        assert!(provided(0, None).unwrap());
+        fs::write(path(root, "a").join("data"), "old").unwrap();
 
         discard(root, &id, TrashEntry { claim: "shop/db".to_owned(), ..TrashEntry::default() }).unwrap();
-        assert!(!is_provided());
+        assert!(is_refused(), "as release 0.3.0 leaves it");
+        note_moved(root, &VolumeId { generation: 7, ..id.clone() }).unwrap();
+        assert_eq!(fs::read_to_string(root.join("volumes-created/a")).unwrap(), "7 filling moved");
+        assert_eq!(reported(), "7/moved");
+        assert!(!provided(8, Some(Fill::Backup)).unwrap());
+
+        assert!(provided(8, Some(Fill::Kept)).unwrap(), "a user has chosen the outdated copy");
+        assert_eq!(fs::read_to_string(path(root, "a").join("data")).unwrap(), "old");
+        assert_eq!(reported(), "8");
+
+        let id = VolumeId { generation: 8, ..id };
+        discard(root, &id, TrashEntry::default()).unwrap();
+        note_moved(root, &VolumeId { generation: 9, ..id.clone() }).unwrap();
         trash::purge(root, &id).unwrap();
-        assert!(!is_provided());
+        assert!(is_refused());
+        assert!(matches!(provided(10, Some(Fill::Kept)), Err(PersistentError::NotKept(_))));
     }
 
     #[test]

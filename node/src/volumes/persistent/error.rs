@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_api::quantity::QuantityError;
+use quorate_api::quorate::volumes::volume::superseded_message;
 use quorate_reflector::client;
 
 use super::record::Damage;
@@ -89,6 +90,16 @@ pub enum PersistentError {
     Moving,
     #[error("the volume has moved to node {0:?}; delete this pod")]
     Moved(String),
+    /// With the claim, as `NAMESPACE/NAME`.
+    #[error("{}", superseded_message(.0))]
+    Superseded(String),
+    #[error(
+        "the store was restored, and other nodes have yet to report whether they have newer data; to stop waiting for \
+         them, run `kubectl annotate --overwrite node {node} {answer}`"
+    )]
+    RollCall { node: String, answer: String },
+    #[error("{0} is neither there nor in the trash; mount its disk, or run `quorate volume recover --from-backup`")]
+    NotKept(PathBuf),
     #[error("the source claim was not copied: {0}")]
     Clone(String),
     #[error("no backup was restored: {cause}. To give up the data instead, run `mkdir -m 777 {path}` on the node")]

@@ -117,7 +117,7 @@ impl Persistent {
     }
 
     /// The UIDs of the pods that can write to the chosen volumes.
-    fn writers(&self, is_chosen: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    pub(super) fn writers(&self, is_chosen: impl Fn(&str) -> bool) -> BTreeSet<String> {
         let records = self.records.lock();
         let writable = records.iter().filter(|(_, record)| is_chosen(&record.id) && !record.read_only);
         writable.map(|((pod, _), _)| pod.clone()).collect()
@@ -171,7 +171,7 @@ impl Persistent {
         if cgroups.freezers(pods)?.iter().all(is_paused) { Ok(copy) } else { Err(CopyError::PodStarted) }
     }
 
-    async fn check_present(&self, volumes: &[VolumeId]) -> Result<(), CopyError> {
+    pub(super) async fn check_present(&self, volumes: &[VolumeId]) -> Result<(), CopyError> {
         if let Some((_, damage)) = self.damage().pop_first() {
             return Err(PersistentError::MaybeInUse(damage).into());
         }

@@ -89,6 +89,10 @@ impl Persistent {
         if let Some(owner) = volume::owner(&annotations).filter(|owner| spec.generation > 0 && **owner != self.node) {
             return Err(PersistentError::Moved(owner.clone()));
         }
+        if volume::newer_generation(&annotations).is_some() {
+            return Err(PersistentError::Superseded(spec.claim));
+        }
+        self.check_roll_call().await?;
         if !is_mounted && annotations.contains_key(MOVING_UNTIL) {
             return Err(PersistentError::Moving);
         }

@@ -53,17 +53,26 @@ impl Persistent {
     /// Follows the requests and the trash. It is apart from [`Self::follow_node`], which a long purge must not delay.
     pub(super) async fn follow_built_in(self: Arc<Self>, mut own: OwnNode) {
         let mut running = Running::new();
+        let mut is_reported = false;
         loop {
             let node = own.borrow_and_update().clone();
             if let Some(annotations) = node.as_ref().and_then(|node| node.metadata.annotations.as_ref()) {
+                if !is_reported {
+                    let reported = Box::pin(self.report_holdings(annotations)).await;
+                    is_reported =
+                        reported.inspect_err(|why| tracing::debug!(%why, "the holdings were not reported")).is_ok();
+                }
                 self.follow_requests(annotations, &mut running);
                 if let Err(why) = Box::pin(self.reconcile_trash(annotations)).await {
                     tracing::debug!(%why, "the trash was not purged or not listed");
                 }
             }
 
-            if let Ok(Err(_ended)) = self.env.clock.timeout(REPAIR_PERIOD, own.changed()).await {
-                return;
+            // A restore of the store restarts the watch, and every change of a holding ends with an answer on the Node.
+            match self.env.clock.timeout(REPAIR_PERIOD, own.changed()).await {
+                Ok(Ok(())) => is_reported = false,
+                Ok(Err(_ended)) => return,
+                Err(_elapsed) => {}
             }
         }
     }

@@ -107,13 +107,13 @@ impl Persistent {
     async fn retire(&self, name: &str, claim: &str, generation: u64) -> Result<(), PersistentError> {
         let _alone = self.locks.acquire(name).await;
         let current = VolumeId { name: name.to_owned(), generation };
-        let Some(outdated) = self.on_disk(name, move |root| directories::older_than(root, &current)).await? else {
-            return Ok(());
-        };
-        self.check_unused(name)?;
-
-        let entry = TrashEntry { claim: claim.to_owned(), since: self.env.clock.wall(), expires: None, bytes: 0 };
-        self.on_disk(name, move |root| Ok(directories::discard(root, &outdated, entry))).await?
+        let own = current.clone();
+        if let Some(outdated) = self.on_disk(name, move |root| directories::older_than(root, &own)).await? {
+            self.check_unused(name)?;
+            let entry = TrashEntry { claim: claim.to_owned(), since: self.env.clock.wall(), expires: None, bytes: 0 };
+            self.on_disk(name, move |root| Ok(directories::discard(root, &outdated, entry))).await??;
+        }
+        self.on_disk(name, move |root| directories::note_moved(root, &current)).await
     }
 
     async fn fill(&self, name: &str, spec: &Spec) -> Result<Outcome, PersistentError> {

@@ -67,7 +67,13 @@ pub(super) fn put(root: &Path, id: &VolumeId, volume: &Path, entry: TrashEntry) 
     purge(root, id)?;
 
     let entry = TrashEntry { bytes: disk_bytes(volume), ..entry };
-    durable::write(&description(root, id), encode(&entry).as_bytes(), Access::Private)?;
+    match durable::write(&description(root, id), encode(&entry).as_bytes(), Access::Private) {
+        // Purging the outdated copy is how a full disk is freed after a move, and an empty file needs no block.
+        Err(error) if error.kind() == ErrorKind::StorageFull && entry.expires.is_none() => {
+            durable::write(&description(root, id), b"", Access::Private)?;
+        }
+        written => written?,
+    }
     durable::rename(volume, &directory(root, id))
 }
 
@@ -78,6 +84,13 @@ pub(super) fn take(root: &Path, id: &VolumeId, volume: &Path) -> io::Result<bool
     }
     durable::rename(&directory(root, id), volume)?;
     durable::remove(&description(root, id)).map(|()| true)
+}
+
+/// Takes the volume's entry of the highest generation, also an outdated one. Returns whether there was any.
+pub(super) fn take_latest(root: &Path, name: &str, volume: &Path) -> io::Result<bool> {
+    let Some(id) = list(root)?.0.into_keys().rfind(|id| id.name == name) else { return Ok(false) };
+    durable::rename(&directory(root, &id), volume)?;
+    durable::remove(&description(root, &id)).map(|()| true)
 }
 
 /// It needs no free disk space.

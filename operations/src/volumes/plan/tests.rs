@@ -1,3 +1,4 @@
+use quorate_api::quorate::volumes::node::{CHECKS_FEATURE, FEATURE};
 use serde_json::json;
 
 use super::*;
@@ -5,7 +6,7 @@ use super::*;
 fn node(name: &str) -> Value {
     json!({
         "metadata": {"name": name, "annotations": {volume::INSTALLATION: "first"}},
-        "status": {"declaredFeatures": [quorate_api::quorate::volumes::node::FEATURE], "conditions": [{"type": "Ready", "status": "True"}]},
+        "status": {"declaredFeatures": [FEATURE, CHECKS_FEATURE], "conditions": [{"type": "Ready", "status": "True"}]},
     })
 }
 
@@ -18,7 +19,7 @@ fn cluster(claims: &[(&str, &str)]) -> Cluster {
         });
         json!({"metadata": {"name": claim, "annotations": annotations}, "spec": {"claimRef": {"namespace": "n", "name": claim}}})
     };
-    Cluster { nodes: vec![node("a"), node("b")], volumes: claims.iter().map(volume).collect(), pods: Vec::new() }
+    Cluster { nodes: vec![node("a"), node("b")], volumes: claims.iter().map(volume).collect(), ..Cluster::default() }
 }
 
 fn pod(claims: &[&str]) -> Value {
@@ -28,9 +29,17 @@ fn pod(claims: &[&str]) -> Value {
 }
 
 fn planned(cluster: &Cluster, mode: Mode, claim: Option<&str>) -> String {
-    let options = Options { mode, claims: claim.iter().map(|claim| format!("n/{claim}")).collect(), target: None };
-    match plan(cluster, &options) {
-        Ok(Plan { transfers, refusals }) => {
+    outcome(cluster, &options(mode, claim))
+}
+
+fn options(mode: Mode, claim: Option<&str>) -> Options {
+    let claims = claim.iter().map(|claim| format!("n/{claim}")).collect();
+    Options { mode, claims, target: None, origin: None, skips_checks: false }
+}
+
+fn outcome(cluster: &Cluster, options: &Options) -> String {
+    match plan(cluster, options) {
+        Ok(Plan { transfers, refusals, .. }) => {
             let moves = transfers
                 .iter()
                 .flat_map(|own| own.volumes.iter().map(|volume| format!("{}>{}", name(volume), name(&own.target))));
@@ -51,7 +60,7 @@ fn a_silent_node_is_not_lost_until_it_is_tainted() {
     assert_eq!(planned(&cluster, Mode::Recover, Some("db")), "db>b");
 
     cluster.nodes[1]["status"]["declaredFeatures"] = json!([]);
-    let refusal = "claim n/db: no other node can take it; b is simulated or needs an upgrade";
+    let refusal = "claim n/db: no other node can take it; b is simulated or needs an upgrade; to insist on one, pass --to NODE --skip-checks";
     assert_eq!(planned(&cluster, Mode::Recover, Some("db")), refusal);
 }
 
@@ -99,10 +108,77 @@ fn a_recovery_warns_of_a_failed_trial_restore() {
         let record = json!({"last": {"repository": "k-1"}, "damagedRepository": damaged});
         volumes[0]["metadata"]["annotations"][volume::BACKUPS] = json!(record.to_string());
 
-        let transfer = Transfer { volumes, target: node("a"), pods: Vec::new() };
+        let transfer = Transfer { volumes, target: node("a"), pods: Vec::new(), fill: Fill::Backup, is_whole: true };
         transfer.describe(Mode::Recover, Timestamp::UNIX_EPOCH)[0].ends_with(FAILED_TRIAL)
     };
 
     assert!(warns("k-1"));
     assert!(!warns("k-0"));
+}
+
+#[test]
+fn a_move_needs_a_node_where_the_pods_can_run() {
+    let mut cluster = cluster(&[("data", "a")]);
+    cluster.pods = vec![pod(&["data", "ssd"]), pod(&[])];
+    cluster.pods[0]["spec"]["nodeName"] = json!("a");
+    cluster.nodes[1]["metadata"]["labels"] = json!({"zone": "east"});
+    let mut options = Options { target: Some("b".to_owned()), ..options(Mode::Move { force: true }, Some("data")) };
+    let refuses = |cluster: &Cluster, why: &str| {
+        let refusal = format!("claim n/data: node \"b\" {why}; choose another with --to, or pass --skip-checks");
+        assert_eq!(outcome(cluster, &options), refusal);
+    };
+
+    let term = json!({"topologyKey": "zone", "labelSelector": {}});
+    cluster.pods[0]["spec"]["affinity"] =
+        json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    assert_eq!(outcome(&cluster, &options), "data>b");
+    cluster.pods[1]["spec"]["nodeName"] = json!("b");
+    refuses(&cluster, "is too close to pod p for the anti-affinity of pod p");
+
+    cluster.pods[0]["spec"]["containers"] = json!([{"resources": {"requests": {"cpu": "2"}}}]);
+    cluster.nodes[1]["status"]["allocatable"] = json!({"cpu": "3"});
+    cluster.requested.insert("b".to_owned(), fit::requests(&cluster.pods[0]));
+    refuses(&cluster, "has too little free cpu for pod p");
+
+    let spec = json!({"claimRef": {"namespace": "n", "name": "ssd"}, "nodeAffinity": volume::node_affinity("a")});
+    cluster.other_volumes.push(json!({"spec": spec}));
+    refuses(&cluster, "cannot mount claim n/ssd, which pod p also uses");
+
+    options.skips_checks = true;
+    assert_eq!(outcome(&cluster, &options), "data>b");
+}
+
+#[test]
+fn a_repeated_move_resumes_its_restore_or_has_nothing_to_do() {
+    let mut cluster = cluster(&[("db", "b")]);
+    let options = Options { target: Some("b".to_owned()), ..options(Mode::Move { force: false }, Some("db")) };
+    assert_eq!(plan(&cluster, &options).unwrap().in_place, ["n/db"]);
+
+    cluster.volumes[0]["metadata"]["annotations"][volume::FILL] = json!("backup");
+    cluster.volumes[0]["metadata"]["annotations"][volume::MOVED_FROM] = json!("a");
+    assert_eq!(outcome(&cluster, &options), "db>b");
+    assert_eq!(planned(&cluster, options.mode, Some("db")), "db>b");
+}
+
+#[test]
+fn a_superseded_volume_gets_the_newest_directory_unless_the_user_gives_it_up() {
+    const HOLDING: &str = "holding.volumes.quorate.io/db";
+    let mut cluster = cluster(&[("db", "a")]);
+    cluster.volumes[0]["metadata"]["annotations"][volume::NEWER_GENERATION] = json!("9");
+    let recovered = |cluster: &Cluster, origin| {
+        let transfers = plan(cluster, &Options { origin, ..options(Mode::Recover, None) }).unwrap().transfers;
+        transfers.iter().map(|own| format!("{} on {}", own.fill, name(&own.target))).collect::<Vec<_>>().concat()
+    };
+    assert!(
+        planned(&cluster, Mode::Move { force: true }, Some("db"))
+            .ends_with("`quorate volume recover db --namespace n`")
+    );
+
+    cluster.nodes[1]["metadata"]["annotations"][HOLDING] = json!("9");
+    assert_eq!(recovered(&cluster, None), "kept on b");
+
+    cluster.nodes[1]["metadata"]["annotations"][HOLDING] = json!("7");
+    assert!(planned(&cluster, Mode::Recover, Some("db")).ends_with("--from-backup or --from-node NODE"));
+    assert_eq!(recovered(&cluster, Some(Origin::Backup)), "backup on a");
+    assert_eq!(recovered(&cluster, Some(Origin::Node("b".to_owned()))), "kept on b");
 }
