@@ -89,6 +89,7 @@ impl Job {
         random.fill(&mut secret);
         let sealing = Sealing::with_keys(vec![SealKey::lasting(&secret, Vec::new())?], vec![Vec::new()]);
         let wanted = Restore {
+            replaces_at: None,
             snapshot: self.snapshot.clone(),
             data_dir: self.scratch.join("store"),
             disk: Disk::RocksDb,

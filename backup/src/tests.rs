@@ -142,6 +142,7 @@ async fn restored(repository: &Repository, until: Until, keys: &Keys) -> String 
         Err(error) => return format!("{error:#}"),
     };
     let wanted = Restore {
+        replaces_at: None,
         snapshot: prepared.snapshot,
         data_dir: PathBuf::new(),
         disk: Disk::Simulated(SimulatedDisk::default()),

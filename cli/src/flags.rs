@@ -12,6 +12,7 @@ pub(crate) mod default_paths;
 pub(crate) mod encryption;
 pub(crate) mod endpoints;
 pub(crate) mod etcd_api;
+pub(crate) mod ignored_clusters;
 pub(crate) mod kubeconfig;
 pub(crate) mod listen;
 mod node_fleet;

@@ -4,6 +4,7 @@ pub(crate) mod backups;
 mod client_metrics;
 pub(crate) mod control_plane;
 pub(crate) mod etcd_api;
+pub(crate) mod former_cluster;
 pub(crate) mod former_node;
 mod health;
 mod hub_checks;

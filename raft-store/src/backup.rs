@@ -33,6 +33,7 @@ mod save;
 mod schedule;
 mod sealed;
 mod segment;
+mod successor;
 mod survivor;
 mod tail;
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub(crate) mod election;
 pub(crate) mod group;
 pub(crate) mod leader;
 pub(crate) mod lessor;
+pub(crate) mod lineage;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod membership_check;

@@ -33,6 +33,10 @@ pub struct Config {
     pub initial_members: BTreeMap<String, String>,
     /// The group of `initial_members` exists, and awaits this member: it never founds one.
     pub joins: bool,
+    /// The cluster that this member is known to have belonged to. Unless that is ignored, it bootstraps no empty one.
+    pub former_cluster: Option<String>,
+    /// The ids of clusters that neither fence this one nor are fenced by it. The directory keeps them.
+    pub ignored_clusters: Vec<String>,
     /// A member that has no vote yet gets none before [`crate::Store::accept_vote`].
     pub defers_vote: bool,
     /// Votes and keeps the log, but serves nobody, and leads only until another member can.
@@ -74,6 +78,8 @@ impl Config {
             client_urls: Vec::new(),
             initial_members: BTreeMap::new(),
             joins: false,
+            former_cluster: None,
+            ignored_clusters: Vec::new(),
             defers_vote: false,
             witness: false,
             max_learners: MAX_LEARNERS,
@@ -100,6 +106,10 @@ impl Config {
             return BTreeMap::from([(self.name.clone(), self.peer_advertise.clone())]);
         }
         self.initial_members.clone()
+    }
+
+    pub(crate) fn former_cluster(&self) -> Option<&String> {
+        self.former_cluster.as_ref().filter(|cluster| !self.ignored_clusters.contains(cluster))
     }
 
     /// Where the other members are told to come.

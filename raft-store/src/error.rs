@@ -51,6 +51,24 @@ pub enum OpenError {
     )]
     OtherCluster { path: PathBuf, found: String, peer: String, theirs: String },
     #[error(
+        "the cluster of data directory {path} was replaced by cluster {cluster} (member {peer}), which was restored or \
+         recovered; this member is fenced, and its data is kept. To join that cluster, move {path} away and use `quorate \
+         member add`. To serve the old data again, stop that cluster and start with --ignore-cluster {cluster}"
+    )]
+    Replaced { path: PathBuf, cluster: String, peer: String },
+    #[error(
+        "data directory {path} was restored or recovered while cluster {cluster} (member {peer}) went on serving without a \
+         break; this member is fenced, and its data is kept. To join that cluster, move {path} away and use `quorate member \
+         replace`. To serve the restored data, stop that cluster and start with --ignore-cluster {cluster}"
+    )]
+    Outlived { path: PathBuf, cluster: String, peer: String },
+    #[error(
+        "{path} holds no cluster, but {member} was a member of cluster {cluster}, whose nodes would stop their pods for an \
+         empty one. Move the store back, or restore it: `quorate snapshot restore DATA-DIR --data-dir DATA-DIR --name NAME`. \
+         To begin an empty cluster, start with --ignore-cluster {cluster}"
+    )]
+    StoreMissing { path: PathBuf, member: String, cluster: String },
+    #[error(
         "this member's --initial-members differ from those of {peer}: {difference}; give all members the same list"
     )]
     MembersDisagree { peer: String, difference: String },

@@ -24,6 +24,7 @@
 //! - a member that lost its directory, or brings another cluster's, takes no part in raft (`membership_check`, `tests/it/strangers.rs`);
 //! - a member whose log ends before what it acknowledged neither votes, counts nor serves reads (`rollback`,
 //!   `background::clearance`, `tests/it/distance.rs`);
+//! - of a cluster and the one that was restored from it, one stops as soon as they meet (`lineage`, `tests/it/successors.rs`);
 //! - members come and go while the others serve; one votes only once it has caught up, and no number is used twice
 //!   (`membership`, `tests/it/membership.rs`);
 //! - nobody who cannot win deposes a leader that the quorum hears (`tests/it/membership.rs`);

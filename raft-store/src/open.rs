@@ -24,6 +24,7 @@ use crate::cluster::election::{self, Elections};
 use crate::cluster::group::Group;
 use crate::cluster::leader::LeaderLink;
 use crate::cluster::lessor::Lessor;
+use crate::cluster::lineage::{self, Lineage};
 use crate::cluster::members::Members;
 use crate::cluster::membership::Rules;
 use crate::cluster::membership::change::Changer;
@@ -90,6 +91,7 @@ pub(crate) struct Parts {
     pub(crate) changer: Changer,
     routes: Routes,
     admission: Arc<Admission>,
+    pub(crate) lineage: Arc<Lineage>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) swept: watch::Sender<Swept>,
@@ -113,6 +115,7 @@ pub(crate) struct Parts {
 /// Open everything and join the group.
 pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts, OpenError> {
     config.validate()?;
+    expect_store(&config)?;
     if let Err(refusal) = older_peer::ask_listed(&listed_others(&config), &links_of(&config, &env)).await
         && !has_risen(&config, &env).await
     {
@@ -120,10 +123,23 @@ pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts
     }
     loop {
         // A member that has just been told its number, or a later revision to be restored at, begins anew with that.
-        if let Some(parts) = open_once(config.clone(), env.clone(), &scope).await? {
+        if let Some(parts) = Box::pin(open_once(config.clone(), env.clone(), &scope)).await? {
             return Ok(parts);
         }
     }
+}
+
+/// Refuses before the directory is created, so that the one that is missing can be moved back. Among several members, the
+/// first meeting decides.
+fn expect_store(config: &Config) -> Result<(), OpenError> {
+    let is_missing = config.members().len() == 1 && !config.data_dir.join(directory::LOG).exists();
+    let Some(cluster) = config.former_cluster().filter(|_| is_missing) else { return Ok(()) };
+
+    Err(OpenError::StoreMissing {
+        path: config.data_dir.clone(),
+        member: config.name.clone(),
+        cluster: cluster.clone(),
+    })
 }
 
 /// Whether the data directory is at [`LOWEST_LEVEL`] or above. It reads a copy, since RocksDB writes to what it opens.
@@ -203,6 +219,7 @@ impl Opening {
         let path = self.config.data_dir.clone();
         let identity = directory::identify(&*self.disks.log, &path, &self.config.name, &self.env.random)?;
         rollback::expect_unmarked(&*self.disks.log, &path)?;
+        let record = lineage::record::Record::open(&*self.disks.log, &path, &self.config.ignored_clusters)?;
         let metrics = Metrics::new();
         let writer = self.start_writer(&metrics)?;
         let number = directory::number(&*self.disks.log).map_err(disk_error(&path))?;
@@ -217,7 +234,7 @@ impl Opening {
         let log = LogStore::open(self.disks.log.clone(), writer.clone(), keeper).map_err(disk_error(&path))?;
         let may_be_old = log.last() > 0 && machine.scalars().feature_level < LOWEST_LEVEL;
         let (timing, clock) = (self.links.timing(), &self.env.clock);
-        let elections = self.elections(id, &log, &machine);
+        let elections = self.elections(id, &log, &machine, &writer).map_err(disk_error(&path))?;
         let readiness =
             Readiness::new(clock.clone(), machine.clone(), log.last(), timing.clone(), elections.progress.clone());
         let reader = |fence| Reader::new(self.disks.state.clone(), self.disks.pool.clone(), fence);
@@ -245,7 +262,7 @@ impl Opening {
         let integrity = (points, fence);
         let consensus = (admission, elections);
         let made = Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity };
-        let parts = self.assemble(made, log.clone());
+        let parts = self.assemble(made, log.clone(), record);
         parts.start(listening, &self.disks);
         let formed = parts.form(self.config.joins || number.is_some()).await;
         if !matches!(formed, Ok(Formed::Belongs)) {
@@ -282,11 +299,18 @@ impl Opening {
         Ok(mark)
     }
 
-    fn elections(&self, id: MemberId, log: &LogStore, machine: &StateMachine) -> Arc<Elections> {
-        let log = (log.clone(), Acknowledged::new(log.clone(), machine.clone()));
+    fn elections(
+        &self,
+        id: MemberId,
+        log: &LogStore,
+        machine: &StateMachine,
+        writer: &Writer,
+    ) -> Result<Arc<Elections>, DiskError> {
+        let log =
+            (log.clone(), Acknowledged::load(&*self.disks.log, id, log.clone(), machine.clone(), writer.clone())?);
         let clock = self.env.clock.clone();
         let clocks = Clocks::new(id, machine.clone(), clock.clone());
-        Elections::new(id, self.config.timers.clone(), self.links.timing().clone(), log, clocks, clock)
+        Ok(Elections::new(id, self.config.timers.clone(), self.links.timing().clone(), log, clocks, clock))
     }
 
     fn open_machine(&self, metrics: &Arc<Metrics>, room: &Arc<Room>, fence: &Fence) -> Result<Opened, OpenError> {
@@ -410,6 +434,7 @@ impl Opening {
             client_urls: config.client_urls.clone(),
             witness: config.witness,
             defers_vote: config.defers_vote,
+            former_cluster: config.former_cluster().cloned().unwrap_or_default(),
             ..proto::Member::default()
         }
     }
@@ -428,7 +453,7 @@ impl Opening {
         }
     }
 
-    fn assemble(&self, made: Assembled, entries: LogStore) -> Parts {
+    fn assemble(&self, made: Assembled, entries: LogStore, record: lineage::record::Record) -> Parts {
         let Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity } = made;
         let Group { id, raft, machine, members } = group.clone();
         let ((points, fence), (admission, elections)) = (integrity, consensus);
@@ -450,7 +475,18 @@ impl Opening {
             rules: Rules { max_learners: self.config.max_learners, replace_dead_after: self.config.replace_dead_after },
             turn: Arc::default(),
         };
+        let stopping = lineage::Parts {
+            path: self.config.data_dir.clone(),
+            is_authenticated: self.config.peer_tls.is_some() || matches!(self.config.network, Network::Simulated(_)),
+            members: members.clone(),
+            admission: admission.clone(),
+            routes: routes.clone(),
+            fence: fence.clone(),
+            writer: writer.clone(),
+            clock: clock.clone(),
+        };
         Parts {
+            lineage: Lineage::new(stopping, record),
             config: self.config.clone(),
             readiness,
             swept: watch::Sender::default(),
@@ -528,6 +564,9 @@ impl Parts {
             }
             if flush && let Err(error) = self.machine.flush().await {
                 tracing::warn!(%error, "the state was not flushed; the next start replays the log");
+            }
+            if flush && !self.proposer.is_disk_full() {
+                self.writer.write_deferred();
             }
             self.writer.close();
             let unfinished = self.scope.close(CLOSE_LIMIT).await;

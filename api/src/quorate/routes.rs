@@ -1,5 +1,9 @@
 //! The paths that members serve under `/quorate/v1`.
 
+/// On a probe of `/readyz`: the value of the last ready answer, or empty. A member whose cluster was replaced by the one that gave
+/// that answer replies with 410.
+pub const LINEAGE_HEADER: &str = "quorate-lineage";
+
 /// GET: the members, the leader and the warnings, as the answering member sees them.
 pub const STATUS_PATH: &str = "/quorate/v1/status";
 /// GET: the addresses at which the API is served. POST: a [`Change`](super::members::Change), answered with the status.

@@ -195,6 +195,7 @@ impl Member {
     pub(crate) fn restore(&self, snapshot: &Path) -> anyhow::Result<Restored> {
         let disk = SimulatedDisk::default();
         let restore = Restore {
+            replaces_at: Some(self.context.clock.wall()),
             snapshot: snapshot.to_owned(),
             data_dir: PathBuf::new(),
             disk: Disk::Simulated(disk.clone()),

@@ -102,7 +102,7 @@ pub(crate) fn run(flags: &Recover) -> anyhow::Result<()> {
         format!(" and with --initial-members {name}={address} (`quorate store`: --initial-cluster, with a URL)")
     };
     let next = format!("start it without --join and --witness{list}, then add members with `quorate member add`");
-    Ok(command::print(&format!("{outcome}\n{next}\nthe lost members must never start again with their old data\n"))?)
+    Ok(command::print(&format!("{outcome}\n{next}\nlost members that return and reach it fence themselves\n"))?)
 }
 
 /// etcd's flag. Left on over restarts, it does nothing to a directory that it has recovered and that is still alone.
@@ -124,6 +124,7 @@ fn replace(survivor: &Survivor, store: &Path, address: &str, sealing: &Sealing, 
     let name = survivor.name().to_owned();
     let kept = store.with_extension(format!("before-{}", env.clock.wall().strftime("%Y%m%dT%H%M%SZ")));
     let wanted = backup::Restore {
+        replaces_at: Some(env.clock.wall()),
         snapshot: PathBuf::new(),
         data_dir: kept.clone(),
         disk: Disk::RocksDb,

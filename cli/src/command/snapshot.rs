@@ -175,6 +175,7 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         rehearsal.create_pki(&data_dir.join("pki"), &Env::real())?;
     }
     let wanted = backup::Restore {
+        replaces_at: (!flags.rehearsal).then(|| Env::real().clock.wall()),
         snapshot: flags.file.clone(),
         data_dir: data_dir.join("store"),
         disk: Disk::RocksDb,

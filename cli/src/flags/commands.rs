@@ -107,6 +107,8 @@ pub(crate) struct ApiFlags {
     /// Switch to new CAs, once. Every kubeconfig, node and token must then be reissued.
     #[arg(long)]
     pub replace_pki: bool,
+    #[command(flatten)]
+    pub ignored_clusters: super::ignored_clusters::IgnoredClusters,
     /// The range of Service addresses, fixed for the cluster's life. A second range of the other IP family, after a
     /// comma, enables dual-stack allocation and can be added later.
     #[arg(long, value_name = "CIDR", default_value = "10.96.0.0/16")]

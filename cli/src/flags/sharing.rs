@@ -12,6 +12,7 @@ use crate::flags::tilde;
 const LOCAL: &[&str] = &[
     // Who the member is, and where.
     "advertise",
+    "ignore-cluster",
     "initial-members",
     "join",
     "listen",

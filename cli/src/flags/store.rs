@@ -82,6 +82,8 @@ pub(crate) struct Store {
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true",
         action = clap::ArgAction::Set)]
     pub force_new_cluster: bool,
+    #[command(flatten)]
+    pub ignored_clusters: super::ignored_clusters::IgnoredClusters,
     /// Refuse to remove a member if that would lose the quorum.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true",
         action = clap::ArgAction::Set)]
@@ -244,6 +246,7 @@ impl Store {
             client_urls: if self.witness { Vec::new() } else { advertised.clone() },
             initial_members: if is_alone { BTreeMap::new() } else { members },
             joins: !is_alone && self.initial_cluster_state == ClusterState::Existing,
+            ignored_clusters: self.ignored_clusters.ids.clone(),
             zone: self.zone.clone(),
             witness: self.witness,
             max_learners: self.max_learners,

@@ -24,7 +24,7 @@ use crate::flags::commands::ApiFlags;
 use crate::flags::tilde;
 
 /// Flags that describe one machine or one start, and so do not carry over to a restored cluster.
-const OF_THE_MEMBER: [&str; 19] = [
+const OF_THE_MEMBER: [&str; 20] = [
     "advertise",
     "allow-upgrades",
     "config",
@@ -34,6 +34,7 @@ const OF_THE_MEMBER: [&str; 19] = [
     "etcd-key-file",
     "etcd-listen",
     "etcd-trusted-ca-file",
+    "ignore-cluster",
     "initial-members",
     "join",
     "kubeconfig",

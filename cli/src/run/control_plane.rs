@@ -27,7 +27,7 @@ use quorate_operations::settings::gate;
 use quorate_operations::settings::names::{OwnNames, ServedNames};
 use quorate_operations::upgrade::{self, Machine, OwnNode};
 use quorate_operations::virtual_ip::VirtualIp;
-use quorate_raft_store::{Config as StoreConfig, Store, Timers};
+use quorate_raft_store::{Config as StoreConfig, Consistency, Store, Timers};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -39,7 +39,7 @@ use crate::run::etcd_api::EtcdApi;
 use crate::run::hub_routes::HubRoutes;
 use crate::run::leader_parts::{self, LeaderParts};
 use crate::run::volume_backups::VolumeBackups;
-use crate::run::{backups, health, hub_role, rehearsal};
+use crate::run::{backups, former_cluster, health, hub_role, rehearsal};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -93,6 +93,11 @@ impl Founding {
     /// At the start. What this member has may be older than the cluster's, so a difference is confirmed; where nobody can
     /// confirm it, [`Founding::settled`] judges later.
     async fn judge(&self, storage: &Storage) -> anyhow::Result<()> {
+        // After a crash and without a quorum, each of the reads below would wait in vain.
+        if storage.store().confirm(Consistency::Local).await.is_err() {
+            return Ok(());
+        }
+
         let Settings { pod_network, pod_families, .. } = self.cluster;
         first_start::check(storage, pod_network, pod_families.ipv6(), self.cluster.first_pod_range()).await?;
         self.check_ipv6_only(storage).await?;
@@ -402,6 +407,9 @@ fn start_monitoring(
     scope: &Scope,
 ) -> anyhow::Result<()> {
     scope.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(pki), server.env().clone()));
+    let remember =
+        former_cluster::remember(server.storage().store().clone(), config.data_dir.clone(), server.env().clock.clone());
+    scope.spawn_until_cancelled("cluster-id", remember);
     let member = Member {
         store: server.storage().store().clone(),
         pki: Arc::clone(pki),
@@ -587,6 +595,8 @@ pub(crate) fn store_config(
         client_urls: if membership.witness { Vec::new() } else { flags.etcd.advertised() },
         initial_members: membership.initial_members.clone(),
         joins: membership.joins,
+        former_cluster: former_cluster::find(&membership.data_dir),
+        ignored_clusters: flags.ignored_clusters.ids.clone(),
         defers_vote: !membership.witness,
         witness: membership.witness,
         max_learners: MAX_LEARNERS,

@@ -22,6 +22,7 @@ mod node_address;
 mod process;
 mod profiles;
 mod refused;
+mod replaced;
 mod rootless;
 mod sealing;
 mod simulated_nodes;

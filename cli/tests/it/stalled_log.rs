@@ -71,7 +71,7 @@ impl Drop for Server {
     }
 }
 
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let clock = Clock::real();
     let deadline = clock.now() + DEADLINE;
     while !condition() {

@@ -26,6 +26,7 @@ pub use self::health::Probe;
 use self::pool::{Pool, Started};
 
 pub mod health;
+pub(crate) mod lineage;
 pub mod pool;
 pub mod refresh;
 pub mod splice;

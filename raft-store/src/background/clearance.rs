@@ -14,8 +14,8 @@ use crate::cluster::rollback::ROLLED_BACK;
 use crate::cluster::routes::Routes;
 use crate::state::fence::Fence;
 
-/// Without a quorum, reads are held for no longer: a member that is cut off serves what it has. At a round trip of
-/// 300 ms it covers the peers' check for an older copy, but not always an election and catching up.
+/// Without a quorum, reads are held for no longer: a member that is cut off serves what it has. It grows with the round trip
+/// that the first handshakes have measured.
 const HOLD_LIMIT: Duration = Duration::from_secs(2);
 
 /// See the module.
@@ -30,7 +30,8 @@ pub(crate) struct Clearance {
 impl Clearance {
     pub(crate) async fn run(self) {
         // At the limit, the peers that have answered decide.
-        self.clock.timeout(HOLD_LIMIT, self.cleared()).await.ok();
+        let limit = self.routes.links().timing().stretch(HOLD_LIMIT);
+        self.clock.timeout(limit, self.cleared()).await.ok();
         if self.elections.acknowledged.is_behind() {
             self.fence.refuse(ROLLED_BACK.to_owned());
         } else {
@@ -38,8 +39,7 @@ impl Clearance {
         }
     }
 
-    /// The peers' answers do not suffice: one that has restarted itself has forgotten what this member acknowledged, and none
-    /// knows what this member had applied ahead of its disk.
+    /// The peers' answers do not suffice: none knows what this member had applied ahead of its disk.
     async fn cleared(&self) {
         let peers = self.routes.others();
         let all_down = join_all(peers.iter().flat_map(|(_, addresses)| addresses).map(|address| self.down(address)));

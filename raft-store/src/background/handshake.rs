@@ -14,6 +14,7 @@ use crate::LOWEST_LEVEL;
 use crate::background::readiness::Readiness;
 use crate::cluster::bootstrap::{MEET_LIMIT, member_id};
 use crate::cluster::election::Elections;
+use crate::cluster::lineage::Lineage;
 use crate::cluster::members::{self, MEET_EVERY};
 use crate::cluster::membership::change::Changer;
 use crate::cluster::membership_check::Admission;
@@ -24,6 +25,7 @@ use crate::cluster::peer::proto::{self, MemberEvent, MemberRecord};
 use crate::cluster::routes::Routes;
 use crate::error::{OpenError, ReadError};
 use crate::metrics::Peers;
+use crate::raft::log::Writer;
 use crate::state::apply::Scalars;
 use crate::state::entry;
 use crate::status::MemberId;
@@ -50,6 +52,8 @@ pub(crate) struct Meeting {
     pub(crate) peers: Peers,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) elections: Arc<Elections>,
+    pub(crate) lineage: Arc<Lineage>,
+    pub(crate) writer: Writer,
 }
 
 /// What a round of introductions has shown.
@@ -75,10 +79,15 @@ impl Meeting {
             self.changer.group.members.update_own(|own| own.disk_full = disk_full);
             if disk_full {
                 leader.hand_over(&self.changer.group).await;
+            } else {
+                self.writer.write_deferred();
             }
             self.follow_group();
             self.report();
             let round = self.meet_all().await;
+            if self.lineage.expect_current().is_err() {
+                return;
+            }
             self.elections.clocks.review(&self.changer.group.membership());
             if !round.distrusted.is_empty() {
                 self.elections.clocks.forget_if_unheard();
@@ -158,7 +167,7 @@ impl Meeting {
     }
 
     async fn meet_all(&self) -> Round {
-        let own = self.changer.group.members.own();
+        let own = self.lineage.introduction();
         let (others, places) = (self.routes.others(), self.changer.group.places());
         let (clock, peers) = (self.changer.leader.clock(), &self.peers);
         let calls = others.iter().flat_map(|(id, addresses)| addresses.iter().map(move |address| (*id, address)));
@@ -177,6 +186,10 @@ impl Meeting {
                     self.elections.timing.note_round_trip(id, took);
                 }
                 Err(_not_met) => peers.failed(id),
+            }
+            // At once too. The round's end shows whether this member was fenced.
+            if let Some(theirs) = meeting.as_ref().ok().and_then(|meeting| meeting.member.as_ref()) {
+                self.lineage.meet(&own, theirs).await.ok();
             }
             (id, address, meeting)
         });

@@ -11,6 +11,7 @@ use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
 use crate::LOWEST_LEVEL;
+use crate::cluster::lineage::Lineage;
 use crate::cluster::progress::Progress;
 use crate::cluster::read_index::ReadIndexer;
 use crate::error::ReadError;
@@ -134,7 +135,7 @@ impl Readiness {
     }
 
     /// Confirm again and again.
-    pub(crate) async fn run(self: Arc<Self>, read_indexer: ReadIndexer) {
+    pub(crate) async fn run(self: Arc<Self>, read_indexer: ReadIndexer, lineage: Arc<Lineage>) {
         loop {
             let limit = self.timing.stretch(CONFIRM_LIMIT);
             let index = match read_indexer.confirm(&self.clock, limit).await {
@@ -144,6 +145,7 @@ impl Readiness {
                 Err(_closing) => return,
             };
             self.last.lock().confirmed = self.clock.now();
+            lineage.note_confirmed();
             let mut applied = self.machine.subscribe_applied();
             let reached = applied.wait_for(|applied| *applied >= index);
             match self.clock.timeout(limit, reached).await {

@@ -45,6 +45,8 @@ const NO_LEADER: u64 = 0;
 /// What to make of which snapshot.
 #[derive(Clone, Debug)]
 pub struct Restore {
+    /// The present time, if the result replaces the old cluster, which it then fences. `None` for a rehearsal or a trial.
+    pub replaces_at: Option<jiff::Timestamp>,
     pub snapshot: PathBuf,
     /// The store's directory; there must be none yet, or an empty one.
     pub data_dir: PathBuf,
@@ -224,6 +226,7 @@ type Disks<'a> = (&'a dyn StateDisk, &'a dyn LogDisk);
 /// Give a loaded state its new cluster, identity and log.
 fn finish(restore: &Restore, origin: &[u8], (state, log): Disks<'_>, random: &Random) -> Result<Restored, BackupError> {
     let disk = BackupError::disk(&restore.data_dir);
+    super::successor::note(state, log, restore.replaces_at).map_err(&disk)?;
     let (position, restored) = begin_anew(state, restore).map_err(&disk)?;
     directory::identify(log, &restore.data_dir, &restore.name, random)?;
     let mark = RestoreMark::new(mark(origin, position, restored.from), restored.revision.0);

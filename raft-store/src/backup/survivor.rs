@@ -15,6 +15,7 @@ use super::file::CHECKSUM_BYTES;
 use super::restore::{self, Restore, Restored};
 use super::save::{self, Contents};
 use super::{BackupError, Landing, Summary, bump, etcd_commands, tail};
+use crate::cluster::lineage::record::Record;
 use crate::cluster::rollback;
 use crate::disk::directory::{self, Lock};
 use crate::disk::log::{LogDisk, RocksLog};
@@ -60,6 +61,7 @@ impl Survivor {
         if let Some(detail) = fence::load(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))? {
             return Err(OpenError::Fenced { path: self.path.clone(), detail }.into());
         }
+        Record::load(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))?.expect_unfenced(&self.path)?;
         Ok(rollback::expect_unmarked(&*self.log, &self.path)?)
     }
 

@@ -77,6 +77,7 @@ fn restored(
 ) -> Result<(SimulatedDisk, Restored), BackupError> {
     let disk = SimulatedDisk::default();
     let wanted = Restore {
+        replaces_at: None,
         snapshot: snapshot.to_owned(),
         data_dir: "simulated".into(),
         disk: Disk::Simulated(disk.clone()),

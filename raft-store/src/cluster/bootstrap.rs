@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::cluster::election::Elections;
 use crate::cluster::group::Group;
 use crate::cluster::leader::LeaderLink;
+use crate::cluster::lineage::Lineage;
 use crate::cluster::membership_check::Admission;
 use crate::cluster::peer::link::{Failure, Purpose};
 use crate::cluster::peer::proto;
@@ -59,6 +60,7 @@ pub(crate) struct Forming {
     pub(crate) leader: LeaderLink,
     pub(crate) admission: Arc<Admission>,
     pub(crate) elections: Arc<Elections>,
+    pub(crate) lineage: Arc<Lineage>,
     /// The other members that have this directory on record.
     pub(crate) recorded_by: BTreeSet<MemberId>,
     pub(crate) clock: Clock,
@@ -80,6 +82,7 @@ impl Forming {
     /// Returns once it is known which group this member belongs to.
     pub(crate) async fn run(mut self) -> Result<Formed, OpenError> {
         let mut limit = MEET_LIMIT;
+        self.lineage.call_former_members(MEET_LIMIT).await?;
         if self.is_formed().await? {
             self.compare_with_record();
             // A crash can leave a first leader's vote without its log; the list then stands until the log comes again.
@@ -91,26 +94,27 @@ impl Forming {
             if self.stored_level() < LOWEST_LEVEL {
                 self.meet_all(MEET_LIMIT).await?;
             }
-            // One that was restored has a log, and is admitted as a new one is.
-            if !self.admission.is_new() {
-                self.admission.open();
-            }
             limit = RESTART_MEET_LIMIT;
         }
         if self.routes.others().is_empty() && !self.joins {
             if self.listens_first && !self.is_formed().await? {
                 self.listen_for_former_cluster().await?;
             }
+            self.expect_no_former_cluster(&[]).await?;
+            self.lineage.expect_current()?;
             self.admission.open();
             self.alone().await?;
             return Ok(Formed::Belongs);
         }
-        if self.admission.is_admitted() {
-            self.admission.open();
-        }
         for round in 1u32.. {
             let meetings = self.meet_all(limit).await?;
-            if self.is_formed().await? && !self.admission.is_new() {
+            // One that was restored has a log, and is admitted as a new one is.
+            let belongs = self.is_formed().await? && !self.admission.is_new();
+            // Only after the handshakes: they may show that its disk was rolled back, and then it must not vote.
+            if belongs || self.admission.is_admitted() {
+                self.admission.open();
+            }
+            if belongs {
                 return Ok(Formed::Belongs);
             }
             limit = MEET_LIMIT;
@@ -122,6 +126,9 @@ impl Forming {
                 return Ok(Formed::RestoredLater(later));
             }
             let formed = meetings.iter().any(|meeting| meeting.member.as_ref().is_some_and(|member| member.formed));
+            if !formed && !self.joins && meetings.len() + 1 >= self.list.len() {
+                self.expect_no_former_cluster(&meetings).await?;
+            }
             // Where the group exists, its leader brings the log; a second one must not be born beside it.
             let may_found = !formed && !self.joins && meetings.len() + 1 > self.list.len() / 2;
             if self.seek_admission(&meetings).await? && may_found {
@@ -151,6 +158,21 @@ impl Forming {
         marks.retain(|theirs| theirs.origin() == own.origin() && theirs.number != own.number);
         marks.sort_by_key(|mark| std::cmp::Reverse(mark.revision));
         marks
+    }
+
+    /// Refuses to bootstrap an empty cluster of members that had another. Nothing is put on record before, so any of them can
+    /// still be restored.
+    async fn expect_no_former_cluster(&self, meetings: &[proto::Meeting]) -> Result<(), OpenError> {
+        let own = self.group.members.own();
+        let mut all = [&own].into_iter().chain(meetings.iter().filter_map(|meeting| meeting.member.as_ref()));
+        match all.find(|member| !member.former_cluster.is_empty()) {
+            Some(member) if !self.is_formed().await? => Err(OpenError::StoreMissing {
+                path: self.path.clone(),
+                member: member.name.clone(),
+                cluster: member.former_cluster.clone(),
+            }),
+            _ => Ok(()),
+        }
     }
 
     fn stored_level(&self) -> u32 {
@@ -278,7 +300,7 @@ impl Forming {
 
     /// Meet everyone at once; who disagrees ends the opening.
     async fn meet_all(&self, limit: Duration) -> Result<Vec<proto::Meeting>, OpenError> {
-        let own = self.group.members.own();
+        let own = self.lineage.introduction();
         let others = self.routes.others();
         let calls = others.iter().flat_map(|(id, addresses)| addresses.iter().map(move |address| (*id, address)));
         let calls = calls.map(async |(id, address)| {
@@ -305,6 +327,11 @@ impl Forming {
                     continue;
                 }
             };
+            if let Some(theirs) = &meeting.member
+                && self.lineage.meet(&own, theirs).await?
+            {
+                continue;
+            }
             match members::judge(&own, &meeting, &self.path) {
                 Ok(()) => {}
                 // This member is astray only if most others say so; else the stranger is, and is not listened to.
@@ -330,6 +357,7 @@ impl Forming {
             self.elections.acknowledged.check_meeting(&meeting);
             meetings.push(meeting);
         }
+        self.lineage.expect_current()?;
         older_peer::expect_none(self.stored_level(), &meetings)?;
         // Who called this member may have gone since, with the answer it needed.
         for theirs in self.group.members.alive().into_iter().filter(|_| !own.formed) {

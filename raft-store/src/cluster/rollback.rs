@@ -16,8 +16,8 @@ use crate::cluster::election::Elections;
 use crate::cluster::members::Members;
 use crate::cluster::membership_check::Admission;
 use crate::cluster::peer::{convert, proto};
-use crate::disk::envelope;
-use crate::disk::log::LogDisk;
+use crate::disk::log::{LogDisk, LogOp};
+use crate::disk::{DiskError, envelope};
 use crate::error::OpenError;
 use crate::raft::Vote;
 use crate::raft::log::{LogStore, Writer};
@@ -27,10 +27,14 @@ use crate::status::MemberId;
 
 /// Beside the log, so that a restart while the others are unreachable does not forget it.
 const MARK: &str = "rolled-back";
+/// Beside the log too: the member that restarts may be the only one that knows.
+const ACKNOWLEDGED: &str = "acknowledged";
 pub(crate) const ROLLED_BACK: &str = "this member's disk was rolled back";
 
-/// What members have acknowledged, as far as this one knows since its start.
+/// What members have acknowledged, as far as this one knows.
 pub(crate) struct Acknowledged {
+    own: MemberId,
+    writer: Writer,
     log: LogStore,
     machine: StateMachine,
     known: Mutex<Known>,
@@ -38,7 +42,6 @@ pub(crate) struct Acknowledged {
     behind: watch::Sender<Option<String>>,
 }
 
-#[derive(Default)]
 struct Known {
     /// No leader ever truncates these entries.
     committed: BTreeMap<MemberId, u64>,
@@ -46,24 +49,38 @@ struct Known {
     matched: Option<(proto::Vote, BTreeMap<MemberId, u64>)>,
 }
 
-impl Known {
-    fn raise(&mut self, progress: impl Iterator<Item = (MemberId, u64)>) {
-        for (member, index) in progress {
-            let known = self.committed.entry(member).or_default();
-            *known = index.max(*known);
-        }
-    }
-}
-
 impl Acknowledged {
-    pub(crate) fn new(log: LogStore, machine: StateMachine) -> Self {
-        Self { log, machine, known: Mutex::default(), behind: watch::Sender::new(None) }
+    pub(crate) fn load(
+        disk: &dyn LogDisk,
+        own: MemberId,
+        log: LogStore,
+        machine: StateMachine,
+        writer: Writer,
+    ) -> Result<Self, DiskError> {
+        let committed =
+            disk.meta(ACKNOWLEDGED)?.map_or_else(|| Ok(BTreeMap::new()), |sealed| envelope::open(&sealed))?;
+        let known = Mutex::new(Known { committed, matched: None });
+
+        Ok(Self { own, writer, log, machine, known, behind: watch::Sender::new(None) })
+    }
+
+    fn raise(&self, known: &mut Known, progress: impl Iterator<Item = (MemberId, u64)>) {
+        let mut has_risen = false;
+        for (member, index) in progress {
+            let committed = known.committed.entry(member).or_default();
+            has_risen |= member != self.own && index > *committed;
+            *committed = index.max(*committed);
+        }
+
+        if has_risen {
+            self.writer.defer(LogOp::Meta { name: ACKNOWLEDGED, value: envelope::seal(&known.committed) });
+        }
     }
 
     /// Take note of this leader's replication progress.
     pub(crate) fn lead(&self, vote: Vote, matched: BTreeMap<MemberId, u64>, committed: u64) {
         let mut known = self.known.lock();
-        known.raise(matched.iter().map(|(member, index)| (*member, committed.min(*index))));
+        self.raise(&mut known, matched.iter().map(|(member, index)| (*member, committed.min(*index))));
         known.matched = Some((convert::vote(&vote), matched));
     }
 
@@ -97,7 +114,8 @@ impl Acknowledged {
     /// Refuses a leader's message if this member is behind.
     pub(crate) fn check_append(&self, request: &proto::AppendRequest) -> Result<(), tonic::Status> {
         if !request.progress.is_empty() {
-            self.known.lock().raise(request.progress.iter().map(|progress| (progress.member, progress.index)));
+            let progress = request.progress.iter().map(|progress| (progress.member, progress.index));
+            self.raise(&mut self.known.lock(), progress);
         }
         // A newer leader may have truncated what this member acknowledged to a deposed one.
         let is_current = convert::read_vote(request.vote).ok() >= self.log.position().0;

@@ -50,6 +50,7 @@ impl Parts {
             changer: self.changer.clone(),
             admission: self.admission.clone(),
             elections: self.elections.clone(),
+            lineage: self.lineage.clone(),
             prober: self.prober(),
             lessor: self.lessor.clone(),
             points: self.points.clone(),
@@ -110,6 +111,7 @@ impl Parts {
             leader: self.leader.clone(),
             admission: self.admission.clone(),
             elections: self.elections.clone(),
+            lineage: self.lineage.clone(),
             recorded_by: BTreeSet::new(),
             clock: self.clock.clone(),
             scope: self.scope.clone(),
@@ -134,8 +136,11 @@ impl Parts {
             peers: self.metrics.peers.clone(),
             readiness: self.readiness.clone(),
             elections: self.elections.clone(),
+            lineage: self.lineage.clone(),
+            writer: self.writer.clone(),
         };
         spawn("meeting", Box::pin(meeting.run()));
+        spawn("lineage", Box::pin(self.lineage.clone().run()));
         let (members, metrics) = (self.members.clone(), self.metrics.clone());
         let stall = stall::watch(
             leader.clone(),
@@ -177,7 +182,7 @@ impl Parts {
         let leases = lessor::run_as_leader(self.lessor.clone(), self.committer.clone());
         spawn("leases", Box::pin(leases));
         let readiness = self.readiness.clone();
-        spawn("readiness", Box::pin(readiness.run(self.read_indexer.clone())));
+        spawn("readiness", Box::pin(readiness.run(self.read_indexer.clone(), self.lineage.clone())));
         let tending = membership::run(self.changer.clone());
         spawn("membership", Box::pin(tending));
         self.keep_sound(&opening.disks, spawn);

@@ -39,7 +39,19 @@ impl Store {
         let ready: Vec<proto::Member> = members.iter().filter(|member| !member.unready).cloned().collect();
 
         let paths = broken_paths(&ready).into_iter().map(|path| path.to_string());
-        unready.chain(paths).chain(virtual_ip_warnings(&members, self.0.leader.now().leader)).collect()
+        let virtual_ip = virtual_ip_warnings(&members, self.0.leader.now().leader);
+        unready.chain(paths).chain(virtual_ip).chain(self.0.lineage.warnings()).collect()
+    }
+
+    /// What a client keeps to recognise the clusters that this one has replaced. It is not secret, and `None` until the cluster has
+    /// an id.
+    pub fn lineage_token(&self) -> Option<String> {
+        self.0.lineage.token()
+    }
+
+    /// Fails, with its id, if the cluster that gave out `token` has replaced this one. Nothing is fenced on a client's word.
+    pub fn expect_not_replaced(&self, token: &str) -> Result<(), String> {
+        self.0.lineage.expect_not_replaced(token)
     }
 
     /// The names of the live members that the member `name` cannot call.

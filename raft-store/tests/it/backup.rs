@@ -23,6 +23,7 @@ fn restore(wanted: &Restore, random: &Random) -> Result<Restored, BackupError> {
 /// What a lone member in memory is to be made of.
 pub(crate) fn restoring(snapshot: &Path, name: &str) -> Restore {
     Restore {
+        replaces_at: None,
         snapshot: snapshot.to_owned(),
         data_dir: PathBuf::new(),
         disk: Disk::Simulated(SimulatedDisk::default()),

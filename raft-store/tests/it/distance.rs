@@ -174,6 +174,28 @@ async fn a_rolled_back_member_is_dismissed_even_after_the_leaders_death() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_remembers_across_a_crash_what_a_rolled_back_one_acknowledged() {
+    let mut group = apart(&NAMES, 2 * MS).await;
+    let (holder, others) = settled(&group).await;
+    let (rolled_back, lagging) = (&others[0], &others[1]);
+    group.kill(lagging).await;
+    let older = group.disks[rolled_back].after_power_cut();
+    time_of_a_write(&group.stores[&holder], "acknowledged").await;
+    Clock::real().sleep(3000 * MS).await;
+    group.kill(rolled_back).await;
+    group.kill(&holder).await;
+
+    group.disks.insert(rolled_back.clone(), older);
+    group.restart(&holder).await;
+    let store = Store::open(group.config(rolled_back), Env::real(), Scope::root("older")).await.unwrap();
+    let why = Clock::real().timeout(5000 * MS, store.dismissed()).await.unwrap().to_string();
+
+    assert!(why.contains("it is an older copy"), "{why}");
+    store.close().await;
+    group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rolled_back_member_serves_no_local_read_and_no_watch() {
     // At the longer round trip, the store opens before a peer has answered.
     for (round_trip, leader_dies) in [(2, false), (2, true), (400, false), (400, true)] {

@@ -23,5 +23,6 @@ mod sealing;
 mod single;
 mod slow_disk;
 mod strangers;
+mod successors;
 mod support;
 mod tls_members;

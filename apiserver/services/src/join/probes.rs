@@ -3,11 +3,12 @@
 
 use std::sync::atomic::Ordering;
 
-use http::{HeaderName, HeaderValue, Response};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+use quorate_api::quorate::routes::LINEAGE_HEADER;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_server::call::Call;
-use quorate_apiserver_server::health;
 use quorate_apiserver_server::server::Server;
+use quorate_apiserver_server::{health, respond};
 use serde_json::Value;
 
 /// The time until the node's next probe.
@@ -20,7 +21,8 @@ const TAG: HeaderName = HeaderName::from_static("quorate-probe-tag");
 const PAUSE_MILLISECONDS_EACH: u64 = 30;
 const TAG_DIGITS: usize = 16;
 
-pub(crate) fn advise(call: &Call, mut response: Response<Body>) -> Response<Body> {
+pub(crate) fn advise(call: &Call, response: Response<Body>) -> Response<Body> {
+    let mut response = check_lineage(call, response);
     if call.identity.node_name().is_none() {
         return response;
     }
@@ -31,6 +33,20 @@ pub(crate) fn advise(call: &Call, mut response: Response<Body>) -> Response<Body
         if let Ok(value) = HeaderValue::try_from(text) {
             headers.insert(name, value);
         }
+    }
+    response
+}
+
+/// Turns away a client that has reached the cluster which replaced this one.
+fn check_lineage(call: &Call, mut response: Response<Body>) -> Response<Body> {
+    let Some(known) = call.parts.headers.get(LINEAGE_HEADER) else { return response };
+    let store = call.server.storage().store();
+    if let Err(cluster) = store.expect_not_replaced(known.to_str().unwrap_or_default()) {
+        return respond::text(StatusCode::GONE, format!("this cluster was replaced by cluster {cluster}\n"));
+    }
+
+    if let Some(Ok(own)) = store.lineage_token().map(HeaderValue::try_from) {
+        response.headers_mut().insert(LINEAGE_HEADER, own);
     }
     response
 }

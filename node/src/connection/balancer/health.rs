@@ -17,6 +17,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use super::lineage::Lineage;
 use super::pool::{Finding, Pool};
 use super::splice::dial;
 
@@ -60,9 +61,9 @@ impl std::fmt::Debug for Probe {
 
 /// Probe the member for as long as it is known.
 pub async fn watch(member: String, known: CancellationToken, pool: Arc<Mutex<Pool>>, probe: Probe, env: Env) {
-    let mut line = None;
+    let (mut line, lineage) = (None, pool.lock().lineage.clone());
     while !known.is_cancelled() {
-        let finding = ask(&member, &probe, &mut line, &env.clock).await;
+        let finding = ask(&member, &probe, &mut line, &lineage, &env.clock).await;
         let has_changed = pool.lock().note(&member, finding);
         if has_changed && !pool.lock().log_outage() {
             let alive = finding == Finding::Well;
@@ -84,7 +85,7 @@ pub async fn watch(member: String, known: CancellationToken, pool: Arc<Mutex<Poo
     }
 }
 
-async fn ask(member: &str, probe: &Probe, line: &mut Option<Line>, clock: &Clock) -> Finding {
+async fn ask(member: &str, probe: &Probe, line: &mut Option<Line>, lineage: &Lineage, clock: &Clock) -> Finding {
     let Probe::Ready(config) = probe else {
         return match dial(member, PROBE_DEADLINE, clock).await {
             Ok(_) => Finding::Well,
@@ -92,7 +93,7 @@ async fn ask(member: &str, probe: &Probe, line: &mut Option<Line>, clock: &Clock
         };
     };
     if let Some(mut open) = line.take() {
-        match clock.timeout(READY_DEADLINE, open.ask()).await {
+        match clock.timeout(READY_DEADLINE, open.ask(lineage)).await {
             Ok(Ok(finding)) => {
                 *line = Some(open);
                 return finding;
@@ -109,7 +110,7 @@ async fn ask(member: &str, probe: &Probe, line: &mut Option<Line>, clock: &Clock
     let config = config.borrow().clone();
     let fresh = async {
         let mut open = Line::open(member, stream, &config).await?;
-        let finding = open.ask().await?;
+        let finding = open.ask(lineage).await?;
         Ok::<_, std::io::Error>((open, finding))
     };
     match clock.timeout(READY_DEADLINE, fresh).await {
@@ -144,19 +145,20 @@ impl Line {
     }
 
     /// Well when it is ready. An error when the connection is of no use any more.
-    async fn ask(&mut self) -> std::io::Result<Finding> {
+    async fn ask(&mut self, lineage: &Lineage) -> std::io::Result<Finding> {
         let Self { host, sender, connection } = self;
-        let request = http::Request::get("/readyz")
+        let mut request = http::Request::get("/readyz")
             .header(http::header::HOST, host.as_str())
             .body(Empty::new())
             .map_err(std::io::Error::other)?;
+        let question = lineage.ask(request.headers_mut());
         let exchange = async {
             sender.ready().await.map_err(std::io::Error::other)?;
             let answer = sender.send_request(request).await.map_err(std::io::Error::other)?;
-            let ready = answer.status().is_success();
+            let finding = question.answered(answer.status(), answer.headers());
             // Read to its end, so that the connection can be used again.
             Limited::new(answer.into_body(), ANSWER_MAX_BYTES).collect().await.map_err(std::io::Error::other)?;
-            Ok(if ready { Finding::Well } else { Finding::Unready })
+            Ok(finding)
         };
         tokio::select! {
             biased;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use tokio_util::sync::CancellationToken;
 
 use super::MemberState;
+use super::lineage::Lineage;
 
 /// Members that are looked at; a control plane has 3 to 7.
 pub const MAX_MEMBERS: usize = 32;
@@ -27,6 +28,7 @@ pub struct Pool {
     pub(super) made: u64,
     /// No member was alive when that was last logged.
     is_cut_off: bool,
+    pub(crate) lineage: Lineage,
 }
 
 #[derive(Debug)]
@@ -39,6 +41,8 @@ struct Member {
     configured: bool,
     /// Named by the cluster's last list, or there was none yet.
     listed: bool,
+    /// Its last answer was [`Finding::Replaced`].
+    is_replaced: bool,
     /// The connections of this spell of bad health were cut.
     cut: bool,
     /// Ends when the member is forgotten.
@@ -52,7 +56,18 @@ impl Member {
         let known = CancellationToken::new();
         let life = known.child_token();
         // It counts as alive until shown otherwise, so that the first connection need not wait.
-        Self { failures: 0, unready: 0, alive: true, connections: 0, configured, listed: true, cut: false, known, life }
+        Self {
+            failures: 0,
+            unready: 0,
+            alive: true,
+            connections: 0,
+            configured,
+            listed: true,
+            is_replaced: false,
+            cut: false,
+            known,
+            life,
+        }
     }
 
     fn cut(&mut self) {
@@ -73,6 +88,8 @@ pub struct Started {
 pub struct Candidate {
     pub name: String,
     pub life: CancellationToken,
+    /// Only a probe may go there.
+    pub is_replaced: bool,
 }
 
 /// What a probe or an attempt to connect showed.
@@ -81,6 +98,8 @@ pub enum Finding {
     Well,
     /// It answers that it is not ready.
     Unready,
+    /// It belongs to a cluster that was replaced by a restore or a recovery.
+    Replaced,
     /// Nobody listens there.
     Refused,
     /// No answer in time, or a broken one.
@@ -130,7 +149,11 @@ impl Pool {
         order.sort_by_key(|(_, member)| (!member.alive, !member.listed));
         let order: Vec<Candidate> = order
             .into_iter()
-            .map(|(name, member)| Candidate { name: name.clone(), life: member.life.clone() })
+            .map(|(name, member)| Candidate {
+                name: name.clone(),
+                life: member.life.clone(),
+                is_replaced: member.is_replaced,
+            })
             .collect();
         self.last = order.first().map(|candidate| candidate.name.clone());
         order
@@ -144,8 +167,18 @@ impl Pool {
             Finding::Unready => {
                 (member.failures, member.unready) = (FAILURES_TO_DIE, member.unready.saturating_add(1));
             }
-            Finding::Refused => member.failures = FAILURES_TO_DIE,
+            Finding::Refused | Finding::Replaced => member.failures = FAILURES_TO_DIE,
             Finding::Silent => member.failures = member.failures.saturating_add(1),
+        }
+        if finding == Finding::Replaced && !member.is_replaced {
+            let cluster = self.lineage.cluster();
+            tracing::warn!(
+                "member {name} belongs to a cluster that cluster {cluster} has replaced, and is not used; to go back to it, start it \
+                 with --ignore-cluster {cluster}"
+            );
+        }
+        if !matches!(finding, Finding::Refused | Finding::Silent) {
+            member.is_replaced = finding == Finding::Replaced;
         }
         let alive = member.failures < FAILURES_TO_DIE;
         let changed = alive != member.alive;

@@ -74,7 +74,7 @@ fn is_its_own_end(stream: &TcpStream) -> bool {
 
 async fn connect(pool: &Mutex<Pool>, clock: &Clock) -> Option<(TcpStream, Candidate)> {
     let candidates = pool.lock().candidates();
-    for candidate in candidates {
+    for candidate in candidates.into_iter().filter(|candidate| !candidate.is_replaced) {
         let finding = match dial(&candidate.name, CONNECT_DEADLINE, clock).await {
             Ok(stream) => return Some((stream, candidate)),
             Err(finding) => finding,

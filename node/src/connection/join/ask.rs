@@ -140,6 +140,7 @@ pub(super) async fn certify(
     let body = Bytes::from(body.map_err(|_| JoinError::Answer("request"))?);
     let answer = ask_members(joining, credential, body, limit, env).await?;
     Ok(Record {
+        lineage: String::new(),
         node: joining.node.clone(),
         addresses: joining.addresses.clone(),
         token: match credential {

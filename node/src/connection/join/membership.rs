@@ -25,6 +25,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{ClusterNetwork, Leaf, ServerTls};
 use super::{JoinError, Joining, renewal};
+use crate::connection::balancer::lineage::Lineage;
 use crate::connection::balancer::{self, Probe, refresh};
 use crate::connection::uplink;
 
@@ -36,7 +37,7 @@ const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const USED_THIRDS: i64 = 2;
 
 /// The file.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Record {
     pub(super) node: String,
@@ -56,6 +57,9 @@ pub(super) struct Record {
     /// The members that the node was configured with when it learned those.
     #[serde(default)]
     pub(super) configured: Vec<String>,
+    /// See [`balancer::lineage`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) lineage: String,
     pub(super) pod_cidr: Option<IpNet>,
     pub(super) cluster_dns: IpAddr,
     pub(super) cluster_domain: String,
@@ -361,8 +365,24 @@ impl Membership {
     pub fn connect(&self, balancer: &balancer::Handle, env: &Env, scope: &Scope) -> kube::Client {
         // Every member's certificate has this name, also if the node reaches it under another one, as behind NAT.
         let server_name = IpAddr::from(std::net::Ipv4Addr::LOCALHOST).into();
+        self.keep_lineage(balancer.pool().lock().lineage.clone(), env, scope);
         let config = uplink::Config { pool: balancer.pool(), tls: self.0.tls.subscribe(), server_name };
         self.0.uplink.lock().insert(uplink::start(config, env, scope)).clone()
+    }
+
+    /// Gives the balancer the lineage that the node has stored, and stores each later one.
+    fn keep_lineage(&self, lineage: Lineage, env: &Env, scope: &Scope) {
+        let (this, clock, mut changes) = (self.clone(), env.clock.clone(), lineage.resume(self.record().lineage));
+        scope.spawn_until_cancelled("remember-lineage", async move {
+            while changes.changed().await.is_ok() {
+                let lineage = changes.borrow_and_update().clone();
+                if let Err(error) = this.amend(|record| Record { lineage, ..record }).await {
+                    tracing::warn!(%error, "the node has not stored which cluster it belongs to");
+                    clock.sleep(refresh::REFRESH_PAUSE).await;
+                    changes.mark_changed();
+                }
+            }
+        });
     }
 
     /// Get new certificates whenever the old ones have used up most of their life, until the scope ends.
@@ -395,10 +415,14 @@ impl Membership {
     }
 
     async fn remember(&self, members: Vec<String>) -> Result<(), JoinError> {
+        let configured = self.0.joining.members.clone();
+        self.amend(|record| Record { members, configured, ..record }).await
+    }
+
+    async fn amend(&self, change: impl FnOnce(Record) -> Record) -> Result<(), JoinError> {
         let _writing = self.0.writing.lock().await;
-        let (old, configured) = (self.record(), self.0.joining.members.clone());
-        if old.members != members || old.configured != configured {
-            let record = Record { members, configured, ..old };
+        let record = change(self.record());
+        if record != self.record() {
             store(&self.0.joining.path(), &record).await?;
             *self.0.record.lock() = record;
         }
@@ -412,6 +436,7 @@ impl Membership {
         let down = self.record().further_members(&record.members);
         record.members.extend(down);
         record.members.truncate(balancer::pool::MAX_MEMBERS);
+        record.lineage = self.record().lineage;
         store(&self.0.joining.path(), &record).await?;
         let addresses: Vec<(String, Arc<RwLock<kube::Client>>)> =
             self.0.clients.lock().iter().map(|handed| (handed.address.clone(), handed.client.clone())).collect();
@@ -446,6 +471,7 @@ mod tests {
     fn certificates_are_renewed_when_a_third_of_their_life_is_left() {
         let year = certificate((2026, 1, 1), (2026, 12, 31));
         let record = Record {
+            lineage: String::new(),
             node: "n1".into(),
             addresses: vec!["10.0.0.1".parse().unwrap()],
             token: None,

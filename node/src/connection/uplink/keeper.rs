@@ -13,6 +13,7 @@ use super::link::{Health, Link, Target};
 use super::restraint::{OTHERS_WAIT_MAX, OWN_WAIT_MAX, Restraint};
 use super::{Config, Uplink};
 use crate::connection::balancer::health::{PROBE_PAUSE, READY_DEADLINE};
+use crate::connection::balancer::lineage::Lineage;
 use crate::connection::balancer::pool::Finding;
 use crate::connection::balancer::splice::{CONNECT_DEADLINE, dial};
 
@@ -43,9 +44,9 @@ struct Probe {
 }
 
 impl Probe {
-    fn send(link: Arc<Link>, sent: Instant) -> Self {
+    fn send(link: Arc<Link>, lineage: Lineage, sent: Instant) -> Self {
         let probed = Arc::clone(&link);
-        Self { link, sent, answer: async move { probed.probe().await }.boxed() }
+        Self { link, sent, answer: async move { probed.probe(&lineage).await }.boxed() }
     }
 }
 
@@ -124,6 +125,10 @@ impl Keeper {
         READY_DEADLINE + self.hurried().saturating_sub(HURRIED_MIN) / 2
     }
 
+    fn lineage(&self) -> Lineage {
+        self.config.pool.lock().lineage.clone()
+    }
+
     fn current(&self) -> Option<Arc<Link>> {
         self.uplink.link.borrow().clone().filter(|link| link.is_open() && !link.closed.is_cancelled())
     }
@@ -137,7 +142,7 @@ impl Keeper {
             return self.adopt(found, RETIREMENT);
         };
         let unanswered = unanswered.filter(|probe| Arc::ptr_eq(&probe.link, &link));
-        let mut probe = unanswered.unwrap_or_else(|| Probe::send(Arc::clone(&link), clock.now()));
+        let mut probe = unanswered.unwrap_or_else(|| Probe::send(Arc::clone(&link), self.lineage(), clock.now()));
         let Ok(health) = clock.timeout(self.patience(), &mut probe.answer).await else {
             return Box::pin(self.race(probe)).await;
         };
@@ -213,7 +218,7 @@ impl Keeper {
                 let stream = dial(&member, CONNECT_DEADLINE, &env.clock).await?;
                 restraint.inspect(|restraint| restraint.note_handshake(env.clock.now(), &env.random));
                 let link = Link::open(stream, Target { member: member.clone(), tls, server_name }, life, env).await?;
-                let health = link.probe().await;
+                let health = link.probe(&self.lineage()).await;
                 if health.finding == Finding::Refused { Err(Finding::Silent) } else { Ok((link, health)) }
             };
             let found = env
@@ -228,7 +233,9 @@ impl Keeper {
                     unless_chosen.disarm();
                     return Some(ready);
                 }
-                Ok(found) if takes_unready && unready.is_none() => unready = Some((found, unless_chosen)),
+                Ok(found) if finding == Finding::Unready && takes_unready && unready.is_none() => {
+                    unready = Some((found, unless_chosen));
+                }
                 Ok(_) | Err(_) => tracing::debug!(member, ?finding, "a member does not serve"),
             }
         }

@@ -25,6 +25,7 @@ use tower::BoxError;
 
 use super::tag::{self, Tag};
 use super::{Answer, MEMBERS_DIGEST};
+use crate::connection::balancer::lineage::Lineage;
 use crate::connection::balancer::pool::Finding;
 use crate::connection::balancer::splice::{CONNECT_DEADLINE, dial};
 
@@ -179,9 +180,10 @@ impl Link {
     }
 
     /// The caller bounds the wait.
-    pub(super) async fn probe(&self) -> Health {
+    pub(super) async fn probe(&self, lineage: &Lineage) -> Health {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = Uri::from_static("/readyz");
+        let question = lineage.ask(request.headers_mut());
         let Ok(answer) = self.send(request).await else {
             return Health { finding: Finding::Refused, pause: None, members_digest: None };
         };
@@ -189,11 +191,15 @@ impl Link {
         // A stream that is dropped unread is reset, and members count resets.
         drop(body.collect().await);
         self.tag.note_probe(head.headers.get(tag::HEADER));
+        let finding = question.answered(head.status, &head.headers);
+        if finding == Finding::Replaced {
+            self.life.cancel();
+        }
         // Another member would refuse the node's certificate too.
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let pause = head.headers.get(PROBE_PAUSE).and_then(|value| value.to_str().ok()?.parse().ok());
         Health {
-            finding: if head.status.is_success() || is_refused { Finding::Well } else { Finding::Unready },
+            finding: if is_refused { Finding::Well } else { finding },
             pause: pause.map(Duration::from_millis),
             members_digest: head.headers.get(MEMBERS_DIGEST).cloned(),
         }

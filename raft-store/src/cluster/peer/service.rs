@@ -22,6 +22,7 @@ use crate::cluster::bootstrap::member_id;
 use crate::cluster::election::Elections;
 use crate::cluster::group::Recognised;
 use crate::cluster::lessor::Lessor;
+use crate::cluster::lineage::Lineage;
 use crate::cluster::members;
 use crate::cluster::membership::change::Changer;
 use crate::cluster::membership_check::{Admission, Refusal, Stamp};
@@ -52,6 +53,7 @@ pub(crate) struct PeerService {
     pub(crate) changer: Changer,
     pub(crate) admission: Arc<Admission>,
     pub(crate) elections: Arc<Elections>,
+    pub(crate) lineage: Arc<Lineage>,
     pub(crate) prober: Prober,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) points: Arc<Mutex<Points>>,
@@ -323,7 +325,11 @@ impl PeerService {
 
     pub(crate) async fn meet(&self, caller: proto::Member) -> Result<proto::Meeting, Status> {
         let group = &self.changer.group;
-        let own = group.members.own();
+        let own = self.lineage.introduction();
+        // One of the two gives way, which the caller reads from the answer too.
+        if !matches!(self.lineage.meet(&own, &caller).await, Ok(false)) {
+            return Ok(proto::Meeting { member: Some(own), ..proto::Meeting::default() });
+        }
         if members::is_former_peer(&own, &caller) && group.places().len() <= 1 {
             self.admission.close();
             group.members.dismiss(OpenError::Wiped { name: own.name, path: self.path.clone(), peer: caller.name });

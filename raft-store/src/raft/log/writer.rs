@@ -56,6 +56,8 @@ pub(crate) struct WriterShared {
 struct Queue {
     jobs: VecDeque<Job>,
     committed: Option<LogOp>,
+    /// See [`Writer::defer`].
+    deferred: Option<LogOp>,
     closed: bool,
 }
 
@@ -135,6 +137,19 @@ impl Writer {
         self.0.queue.lock().committed = Some(op);
     }
 
+    /// Write with the next entries, in the place of what was deferred before. It causes no sync of its own.
+    pub(crate) fn defer(&self, op: LogOp) {
+        self.0.queue.lock().deferred = Some(op);
+    }
+
+    /// Write what is deferred now, if anything is.
+    pub(crate) fn write_deferred(&self) {
+        let is_waiting = self.0.queue.lock().deferred.is_some();
+        if is_waiting {
+            self.write_later(Vec::new());
+        }
+    }
+
     /// Write and wait until it is durable.
     pub(crate) async fn run(&self, ops: Vec<LogOp>) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
@@ -185,8 +200,8 @@ impl Writer {
 
     /// The writer as a thread's whole life.
     pub(crate) fn run_thread(&self, disk: &dyn LogDisk) {
-        while let Some((jobs, committed)) = self.0.wait() {
-            let ops = self.0.ops(&jobs, committed);
+        while let Some((jobs, riders)) = self.0.wait() {
+            let ops = self.0.ops(&jobs, riders);
             while let Err(error) = self.0.write(disk, &ops) {
                 self.0.note_full(&error);
                 if self.0.queue.lock().closed {
@@ -209,11 +224,11 @@ impl Writer {
                 }
                 queue.take()
             };
-            let Some((jobs, committed)) = group else {
+            let Some((jobs, riders)) = group else {
                 self.0.task_wake.notified().await;
                 continue;
             };
-            let ops = self.0.ops(&jobs, committed);
+            let ops = self.0.ops(&jobs, riders);
             self.0.pace.lock().begin(self.0.clock.now());
             while disk.is_stalled() {
                 self.0.clock.sleep(LOOK_AT_STALL).await;
@@ -238,7 +253,8 @@ fn closing() -> io::Error {
     io::Error::other("the store is closing")
 }
 
-type Group = (Vec<Job>, Option<LogOp>);
+/// The jobs of one write, and what rides along.
+type Group = (Vec<Job>, [Option<LogOp>; 2]);
 
 impl Queue {
     /// What goes into the next write.
@@ -253,7 +269,7 @@ impl Queue {
             }
             jobs.push(job);
         }
-        if jobs.is_empty() { None } else { Some((jobs, self.committed.take())) }
+        if jobs.is_empty() { None } else { Some((jobs, [self.committed.take(), self.deferred.take()])) }
     }
 }
 
@@ -280,8 +296,8 @@ impl WriterShared {
         }
     }
 
-    fn ops(&self, jobs: &[Job], committed: Option<LogOp>) -> Vec<LogOp> {
-        let mut ops = Vec::with_capacity(jobs.len() + 1);
+    fn ops(&self, jobs: &[Job], riders: [Option<LogOp>; 2]) -> Vec<LogOp> {
+        let mut ops = Vec::with_capacity(jobs.len() + riders.len());
         let mut entries = 0u32;
         for job in jobs {
             match job {
@@ -293,7 +309,7 @@ impl WriterShared {
                 Job::Run(run, _) => ops.extend(run.iter().cloned()),
             }
         }
-        ops.extend(committed);
+        ops.extend(riders.into_iter().flatten());
         self.metrics.entries_per_fsync.observe(f64::from(entries));
         ops
     }

@@ -85,7 +85,8 @@ impl Rig {
     fn stall(&mut self, waited: Duration) {
         self.members[0].is_stalled.send_replace(true);
         let sent = self.keeper.uplink.env.clock.now() - waited;
-        *self.keeper.unanswered.get_mut() = Some(Probe::send(self.keeper.current().unwrap(), sent));
+        *self.keeper.unanswered.get_mut() =
+            Some(Probe::send(self.keeper.current().unwrap(), self.keeper.lineage(), sent));
     }
 
     /// As after minutes of overload, which ended `ago`.
