@@ -4,7 +4,10 @@ mod connection;
 mod credentials;
 mod errors;
 mod transport;
+mod trust;
+mod versions;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -16,16 +19,20 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use parking_lot::Mutex;
 use quorate_env::Clock;
 
 pub(crate) use self::connection::Connection;
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 use self::errors::{demands_checksum, explain, explain_read};
+pub(crate) use self::versions::Versioning;
+use self::versions::{Listing, Versions};
+use crate::Damaged;
 use crate::catalog::File;
 
 /// Snapshots are uploaded as objects of this size, so that each request is bounded and no multipart upload is left over.
@@ -100,6 +107,19 @@ pub(crate) struct Bucket {
     /// Object Lock demands a checksum header and some servers reject it, so it is sent only once a server has asked for it.
     with_checksums: Arc<dyn ObjectStore>,
     needs_checksums: Arc<AtomicBool>,
+    /// None for a bucket in memory.
+    versions: Option<Arc<Versions>>,
+    /// As [`Self::with_deleted`] has found it.
+    pub(crate) versioning: Versioning,
+    /// Only for a restore: listings and reads then include the objects behind delete markers.
+    deleted: Option<Arc<Deleted>>,
+}
+
+#[derive(Debug, Default)]
+struct Deleted {
+    /// The last version of each deleted object that was listed, by key.
+    version_ids: Mutex<BTreeMap<String, String>>,
+    was_read: AtomicBool,
 }
 
 impl Bucket {
@@ -117,6 +137,11 @@ impl Bucket {
         clock: &Clock,
     ) -> anyhow::Result<Self> {
         let url: BucketUrl = connection.url.parse().map_err(anyhow::Error::msg)?;
+        let transport = transport::Transport::new(connection, clock.clone())?;
+        let path = if connection.is_virtual_hosted { "" } else { &url.bucket };
+        let bucket_url = format!("{}/{path}", connection.endpoint);
+        let versions = Versions { transport: transport.clone(), credentials: credentials.clone(), bucket_url };
+
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&url.bucket)
             .with_region(&connection.region)
@@ -124,7 +149,7 @@ impl Bucket {
             .with_virtual_hosted_style_request(connection.is_virtual_hosted)
             // With a provider of ours the library tries no other source.
             .with_credentials(Arc::new(credentials))
-            .with_http_connector(transport::Transport::new(connection, clock.clone())?)
+            .with_http_connector(transport)
             .with_crypto_provider(Arc::new(transport::Ring))
             // Not every server has it.
             .with_disable_bulk_delete(true)
@@ -139,11 +164,66 @@ impl Bucket {
         }
 
         let with_checksums = Arc::new(builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?);
-        Ok(Self { with_checksums, ..Self::on(url, Arc::new(builder.build()?)) })
+        Ok(Self { with_checksums, versions: Some(Arc::new(versions)), ..Self::on(url, Arc::new(builder.build()?)) })
     }
 
     pub(crate) fn on(url: BucketUrl, store: Arc<dyn ObjectStore>) -> Self {
-        Self { url, is_read_only: false, with_checksums: Arc::clone(&store), store, needs_checksums: Arc::default() }
+        Self {
+            url,
+            is_read_only: false,
+            with_checksums: Arc::clone(&store),
+            store,
+            needs_checksums: Arc::default(),
+            versions: None,
+            versioning: Versioning::Off,
+            deleted: None,
+        }
+    }
+
+    /// The same bucket with the objects behind delete markers, if they can be listed.
+    pub(crate) async fn with_deleted(&self) -> anyhow::Result<Self> {
+        let versioning = match &self.versions {
+            Some(versions) => versions.probe(&self.key_prefix("")).await?,
+            None => Versioning::Off,
+        };
+        let deleted = (versioning == Versioning::Listable).then(Arc::default);
+
+        Ok(Self { versioning, deleted, ..self.clone() })
+    }
+
+    pub(crate) fn without_deleted(&self) -> Self {
+        Self { deleted: None, ..self.clone() }
+    }
+
+    pub(crate) fn has_read_deleted(&self) -> bool {
+        self.deleted.as_ref().is_some_and(|deleted| deleted.was_read.load(Ordering::Relaxed))
+    }
+
+    /// Whether the object was written with versioning, which shows without the right to list versions.
+    pub(crate) async fn is_versioned(&self, name: &str) -> anyhow::Result<bool> {
+        let object = self.store.get(&self.path(name)).await.map_err(|error| explain_read(name, error))?;
+        Ok(object.meta.version.is_some_and(|id| id != "null"))
+    }
+
+    /// By the server's latest answer.
+    pub(crate) fn server_time(&self) -> Option<Timestamp> {
+        *self.versions.as_ref()?.transport.server_time.lock()
+    }
+
+    /// Empty unless this bucket is to include deleted objects.
+    async fn list_deleted(&self, parameters: &[(&str, &str)], after: &str) -> anyhow::Result<Listing> {
+        let Some((versions, deleted)) = self.versions.as_ref().zip(self.deleted.as_ref()) else {
+            return Ok(Listing::default());
+        };
+        let listing = versions.list(parameters, after).await?;
+
+        let ids = listing.deleted.iter().filter_map(|(key, last)| Some((key.clone(), last.version_id.clone()?)));
+        deleted.version_ids.lock().extend(ids);
+        Ok(listing)
+    }
+
+    fn key_prefix(&self, folder: &str) -> String {
+        self.path(folder).parts().map(|part| format!("{}/", part.as_ref())).collect::<Vec<_>>().concat()
     }
 
     fn path(&self, name: &str) -> Path {
@@ -172,8 +252,22 @@ impl Bucket {
     }
 
     pub(crate) async fn get(&self, name: &str) -> anyhow::Result<Bytes> {
-        let content = async { self.store.get(&self.path(name)).await?.bytes().await };
-        content.await.map_err(|error| explain_read(name, error))
+        let path = self.path(name);
+        let version = self.deleted.as_ref().and_then(|deleted| deleted.version_ids.lock().get(path.as_ref()).cloned());
+        let deleted = self.deleted.as_ref().filter(|_| version.is_some());
+
+        let options = GetOptions { version, ..GetOptions::default() };
+        match (async { self.store.get_opts(&path, options).await?.bytes().await }.await, deleted) {
+            (Err(object_store::Error::PermissionDenied { .. }), Some(_)) => {
+                Err(Damaged(format!("{name} is behind a delete marker, and needs the right s3:GetObjectVersion"))
+                    .into())
+            }
+            (Ok(content), Some(deleted)) => {
+                deleted.was_read.store(true, Ordering::Relaxed);
+                Ok(content)
+            }
+            (content, _) => content.map_err(|error| explain_read(name, error)),
+        }
     }
 
     pub(crate) async fn get_range(&self, name: &str, range: Range<u64>) -> anyhow::Result<Bytes> {
@@ -204,7 +298,16 @@ impl Bucket {
 
     pub(crate) async fn folders_in(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         let listed = self.store.list_with_delimiter(Some(&self.path(folder))).await.map_err(explain)?;
-        Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect())
+        let mut names: Vec<String> =
+            listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect();
+
+        let prefix = self.key_prefix(folder);
+        let Listing { deleted, folders } = self.list_deleted(&[("prefix", &prefix), ("delimiter", "/")], "").await?;
+        for key in folders.iter().chain(deleted.keys()) {
+            let name = key.strip_prefix(&prefix).and_then(|rest| rest.split_once('/')).map(|(name, _)| name.to_owned());
+            names.extend(name.filter(|name| !names.contains(name)));
+        }
+        Ok(names)
     }
 
     /// The objects in `folder` whose names sort after `after`, page by page and in no particular order.
@@ -219,7 +322,28 @@ impl Bucket {
             bytes: object.size,
             modified: Timestamp::from_millisecond(object.last_modified.timestamp_millis()).unwrap_or_default(),
         };
-        objects.map_ok(file).map_err(explain).boxed()
+        let current = objects.map_ok(file).map_err(explain);
+        if self.deleted.is_none() {
+            return current.boxed();
+        }
+
+        let (bucket, prefix, after) = (self.clone(), self.key_prefix(folder), after.map(str::to_owned));
+        let all = async move {
+            let current: Vec<File> = current.try_collect().await?;
+            let after = after.map(|after| format!("{prefix}{after}")).unwrap_or_default();
+            let mut deleted = bucket.list_deleted(&[("prefix", &prefix)], &after).await?.deleted;
+
+            // What is deleted between the two listings is in both.
+            for file in &current {
+                deleted.remove(&format!("{prefix}{}", file.name));
+            }
+            let deleted = deleted.into_values().filter(move |last| last.key > after).filter_map(move |last| {
+                let name = last.key.strip_prefix(&prefix)?.to_owned();
+                Some(File { name, bytes: last.size, modified: last.last_modified })
+            });
+            anyhow::Ok(stream::iter(current.into_iter().chain(deleted).map(Ok)))
+        };
+        stream::once(all).try_flatten().boxed()
     }
 }
 

@@ -260,6 +260,7 @@ impl Keeper {
             let why = tokio::select! {
                 why = snapshots.run() => why,
                 never = Shipper::new(self, &start.series, &shipped).run() => match never {},
+                never = Box::pin(self.beat(&start, &shipped)) => match never {},
             };
             tracing::warn!(destination = %self.place, "a new series of backups begins: {why}");
             self.status.lock().end_series(why);
@@ -269,6 +270,15 @@ impl Keeper {
             env.clock.sleep(between.next_delay()).await;
             may_resume = false;
         }
+    }
+
+    async fn beat(&self, start: &Start, shipped: &watch::Sender<Shipped>) -> std::convert::Infallible {
+        let Backups { store, env, .. } = &*self.backups;
+        let copied = || {
+            let next = shipped.borrow().next;
+            ((next > start.next).then(|| next - 1), self.status.lock().log_time)
+        };
+        crate::heartbeat::run((&self.place, &start.series), self.copy_every, (store, &env.clock), copied).await
     }
 
     async fn start(&self, may_resume: bool) -> Start {

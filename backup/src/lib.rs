@@ -15,7 +15,7 @@
 //! - the log of a series is one history without a gap; after anything else a new series begins;
 //! - no file holds clear data, and whatever comes from a bucket is authenticated before it is used;
 //! - a snapshot is removed only after a later one was verified (`catalog::expendable`);
-//! - a restore never silently stops short of what was asked for;
+//! - a restore never silently stops short of what was asked for, and orders nothing by the storage's times;
 //! - the store waits for nothing here, and every failure is reported and tried again.
 //!
 //! Bounds: the share of the disk in `directory`, the size and time of a request in `bucket`, the time and priority of a
@@ -24,6 +24,7 @@
 mod bucket;
 mod catalog;
 mod directory;
+mod heartbeat;
 mod keeper;
 mod keys;
 mod last_cluster;
@@ -45,10 +46,10 @@ pub use catalog::Backup;
 pub use keeper::{Backups, Config, Notice, Past};
 pub use keys::Keys;
 pub use last_cluster::last_cluster;
-pub use manifest::Setup;
+pub use manifest::{FlagValue, Setup};
 pub use offsite::{Freshness, Offsite, OffsiteConfig, OwnBucket};
 pub use query::{Entry, Query, Spooled, When};
-pub use repository::{Listed, Prepared, Repository};
+pub use repository::{Activity, Listed, Prepared, Repository, latest_series};
 pub use retention::Retention;
 pub use scratch::ScratchDir;
 pub use spool::Spool;

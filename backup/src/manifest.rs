@@ -10,14 +10,31 @@ use serde::{Deserialize, Serialize};
 pub struct Setup {
     /// The files of the PKI directory, by name.
     pub pki: BTreeMap<String, String>,
-    /// The flags that were given and do not depend on the machine, by name.
+    /// The flags that were given and do not depend on the machine, by name. Several values are joined by commas.
     pub flags: BTreeMap<String, String>,
+    /// The values of each repeated flag whose text in `flags` is ambiguous. Backups up to 0.3.0 lack them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lists: BTreeMap<String, Vec<FlagValue>>,
     /// The contents of files that flags name, by flag.
     pub files: BTreeMap<String, String>,
     /// The command of the member that took the snapshot.
     pub command: String,
     /// That member's other flags.
     pub member_flags: BTreeMap<String, String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlagValue {
+    pub value: String,
+    /// The content of the file that it names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+}
+
+impl std::fmt::Debug for FlagValue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FlagValue").field("value", &self.value).finish_non_exhaustive()
+    }
 }
 
 impl std::fmt::Debug for Setup {
@@ -29,7 +46,7 @@ impl std::fmt::Debug for Setup {
 impl Setup {
     /// Whether a restore makes the same cluster of both.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
-        (&self.pki, &self.flags, &self.files) == (&other.pki, &other.flags, &other.files)
+        (&self.pki, &self.flags, &self.lists, &self.files) == (&other.pki, &other.flags, &other.lists, &other.files)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::bucket::{Bucket, PARALLEL_REQUESTS, PART_BYTES};
 use crate::catalog::{self, Backup, Chunk, File, MANIFEST, SNAPSHOT, Series};
 use crate::keys::Keys;
 use crate::manifest::Manifest;
-use crate::{Damaged, directory};
+use crate::{Damaged, directory, heartbeat};
 
 /// Parts of a snapshot that are downloaded at a time.
 const PARALLEL_PARTS: usize = 3;
@@ -30,7 +30,7 @@ pub(crate) enum Place {
 pub(crate) struct LogReach {
     /// Up to the next snapshot; for the latest, without a gap.
     pub(crate) is_complete: bool,
-    /// When the last object before a gap was written.
+    /// The storage's time of the last object before a gap.
     pub(crate) written_at: Option<Timestamp>,
 }
 
@@ -74,7 +74,15 @@ impl Place {
         }
     }
 
-    async fn list(&self, folder: &str) -> anyhow::Result<Vec<File>> {
+    /// The same without the objects behind delete markers.
+    pub(crate) fn current(&self) -> Self {
+        match self {
+            Self::Directory(_) => self.clone(),
+            Self::Bucket(bucket) => Self::Bucket(bucket.without_deleted()),
+        }
+    }
+
+    pub(crate) async fn list(&self, folder: &str) -> anyhow::Result<Vec<File>> {
         match self {
             Self::Directory(root) => {
                 let path = root.join(folder);
@@ -130,10 +138,20 @@ impl Place {
         }
     }
 
-    /// When the series whose latest snapshot this is was last written to, by the clock of its storage.
-    pub(crate) async fn last_written(&self, latest: &Backup) -> anyhow::Result<Timestamp> {
-        let log = self.log_from(&latest.series, latest.position.index).await?;
-        Ok(log.iter().map(|file| file.modified).chain(latest.completed_at).max().unwrap_or_default())
+    /// The last entry that the names of a series' log show from `index` on, and the storage's time of that file.
+    pub(crate) async fn log_tail(&self, series: &Series, index: u64) -> anyhow::Result<Option<(u64, Timestamp)>> {
+        Ok(match self {
+            Self::Directory(root) => {
+                let folder = root.join(series.log());
+                let last = blocking(move || directory::segments(&folder)).await?.pop();
+                // A crash can leave the last segment empty.
+                last.map(|(first, file)| (first.saturating_sub(1), file.modified))
+            }
+            Self::Bucket(_) => {
+                let last = self.log_from(series, index).await?.pop();
+                last.and_then(|file| Some((Chunk::parse(&file.name)?.last.index, file.modified)))
+            }
+        })
     }
 
     /// For each of the snapshots of one series in a bucket, by the names of the log's objects.
@@ -187,7 +205,8 @@ impl Place {
                     let name = format!("{folder}/{chunk}");
                     async move { bucket.delete(&name).await }
                 };
-                old.try_for_each_concurrent(PARALLEL_REQUESTS, delete).await
+                old.try_for_each_concurrent(PARALLEL_REQUESTS, delete).await?;
+                if index.is_none() { heartbeat::remove(self, series, None).await } else { Ok(()) }
             }
         }
     }

@@ -1,19 +1,28 @@
 //! Reads backups: lists them, and finds what a restore to some point needs.
 
-use std::collections::BTreeSet;
+mod activity;
+mod choice;
+
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use jiff::Timestamp;
 use quorate_env::{Clock, blocking};
-use quorate_raft_store::backup::{self, BUMP_REVISION, BackupError, LogSpan, SnapshotPosition, Until};
+use quorate_raft_store::backup::{self, BackupError, LogSpan, SnapshotPosition, Until};
 
+pub use self::activity::Activity;
+pub use self::choice::latest_series;
+use self::choice::{Extent, choose, is_before};
 use crate::Damaged;
-use crate::bucket::{Bucket, BucketSettings};
-use crate::catalog::Backup;
+use crate::bucket::{Bucket, BucketSettings, Versioning};
+use crate::catalog::{Backup, MANIFEST};
+use crate::heartbeat::Heartbeat;
 use crate::keys::{Keys, UnknownKey};
 use crate::manifest::{Manifest, Setup};
 use crate::place::Place;
+
+/// A manifest that was stored so long after its snapshot was taken is a copy.
+const UPLOAD_LIMIT: jiff::SignedDuration = jiff::SignedDuration::from_mins(5);
 
 /// The backups in one directory or under one URL.
 #[derive(Clone, Debug)]
@@ -25,8 +34,12 @@ pub struct Listed {
     /// The oldest first.
     pub earlier: Vec<Backup>,
     pub latest: Backup,
-    /// By the clock of the storage.
+    /// When its cluster was last known to write to it.
     pub last_written: Timestamp,
+    /// The last entry that its log is known to have had.
+    last_index: u64,
+    /// The time of its last write to the store; a few seconds more may follow.
+    log_time: Option<Timestamp>,
 }
 
 impl Listed {
@@ -36,6 +49,10 @@ impl Listed {
 
     pub(crate) fn first(&self) -> &Backup {
         self.earlier.first().unwrap_or(&self.latest)
+    }
+
+    fn extent(&self) -> Extent {
+        Extent { number: self.latest.series.number, index: self.last_index, time: Some(self.last_written) }
     }
 }
 
@@ -50,6 +67,8 @@ pub struct Prepared {
     /// Why later snapshots were passed over.
     pub warnings: Vec<String>,
     pub(crate) sha256: String,
+    /// The time of the last write in `log`.
+    reaches: Timestamp,
 }
 
 impl Repository {
@@ -61,30 +80,51 @@ impl Repository {
         Ok(Self(Place::Bucket(Bucket::open(settings, clock)?)))
     }
 
-    /// The series that have a complete snapshot, the one that was written last at the end.
+    /// The same with the objects that delete markers hide in a bucket. A restore needs them: a wrong clean-up may have
+    /// removed the latest.
+    pub async fn with_deleted(&self) -> anyhow::Result<Self> {
+        let Place::Bucket(bucket) = &self.0 else { return Ok(self.clone()) };
+        Ok(Self(Place::Bucket(bucket.with_deleted().await?)))
+    }
+
+    pub fn has_read_deleted(&self) -> bool {
+        matches!(&self.0, Place::Bucket(bucket) if bucket.has_read_deleted())
+    }
+
+    /// The series that have a complete snapshot, in the order of their numbers.
     pub async fn list(&self) -> anyhow::Result<Vec<Listed>> {
         let mut all = Vec::new();
         for series in self.0.series().await? {
             let mut earlier = self.0.complete(&series).await?;
             let Some(latest) = earlier.pop() else { continue };
-            all.push(Listed { last_written: self.0.last_written(&latest).await?, earlier, latest });
-        }
-        // A directory has one writer, whose clock may be wrong. A bucket has one clock, and may have several writers.
-        if matches!(self.0, Place::Bucket(_)) {
-            all.sort_by_key(|series| series.last_written);
+            let SnapshotPosition { index, taken_at, .. } = latest.position;
+            let heartbeat = Heartbeat::read(&self.0, &series).await?;
+            let tail = self.0.log_tail(&series, index).await?;
+
+            let log_time = match heartbeat {
+                Some(heartbeat) => Some(heartbeat.log_time.unwrap_or(taken_at)),
+                None => tail.map_or(Some(taken_at), |(_, stored_at)| original_time(&latest, stored_at)),
+            };
+            let log_time = log_time.map(|time| time.max(taken_at));
+            let last_written = heartbeat.map(|heartbeat| heartbeat.at).max(log_time).unwrap_or(taken_at);
+            let last_index = last_index(heartbeat, tail).max(index);
+            all.push(Listed { earlier, latest, last_written, last_index, log_time });
         }
         Ok(all)
     }
 
-    /// For each snapshot of a series, the time up to which its log goes.
+    /// For each snapshot of a series, the time up to which its log goes, if that is known.
     pub async fn log_ends(&self, series: &Listed) -> anyhow::Result<Vec<Option<Timestamp>>> {
-        let planned = series.backups().skip(1).map(|next| next.position.taken_at).chain([series.last_written]);
+        let planned = series.backups().skip(1).map(|next| Some(next.position.taken_at)).chain([series.log_time]);
         if matches!(self.0, Place::Directory(_)) {
-            return Ok(planned.map(Some).collect());
+            return Ok(planned.collect());
         }
 
         let reaches = self.0.log_reaches(&series.backups().cloned().collect::<Vec<_>>()).await?;
-        Ok(planned.zip(reaches).map(|(end, reach)| reach.is_complete.then_some(end).or(reach.written_at)).collect())
+        let ends = series.backups().zip(planned).zip(reaches).map(|((backup, end), reach)| {
+            if reach.is_complete { end } else { original_time(backup, reach.written_at?).min(end) }
+        });
+        Ok(ends.collect())
     }
 
     /// The size of a series' latest snapshot and of the log after it.
@@ -107,7 +147,64 @@ impl Repository {
         scratch: &Path,
     ) -> anyhow::Result<Prepared> {
         let all = self.list().await?;
-        self.prepare_from(choose(&all, until, cluster)?, until, until, keys, scratch).await
+        let series = choose(&all, until, cluster)?;
+        let prepared = self.prepare_from(series, until, until, keys, scratch).await?;
+
+        if until == Until::End
+            && let Some(why) = self.find_later(&all, series, prepared.log.through, cluster).await?
+        {
+            let at = prepared.reaches;
+            bail!("the backups can be restored only up to {at} ({why}); to restore that much, pass --to-time {at}");
+        }
+        Ok(prepared)
+    }
+
+    /// Why there is, or may be, a later state than the entry `reached` of `chosen`.
+    async fn find_later(
+        &self,
+        all: &[Listed],
+        chosen: &Listed,
+        reached: u64,
+        cluster: Option<&str>,
+    ) -> anyhow::Result<Option<String>> {
+        let own = &chosen.latest.series;
+        if chosen.last_index > reached {
+            return Ok(Some(format!(
+                "entries {} to {} are missing from {}",
+                reached + 1,
+                chosen.last_index,
+                own.log()
+            )));
+        }
+
+        let mut unusable = self.0.series().await?;
+        unusable.retain(|series| series.number >= own.number && all.iter().all(|it| it.latest.series != *series));
+        for series in unusable.iter().filter(|series| series.cluster.starts_with(cluster.unwrap_or_default())) {
+            let heartbeat = Heartbeat::read(&self.0, series).await?;
+            let snapshot = self.0.backups(series).await?.pop().map(|backup| backup.position);
+            let from = snapshot.map_or(0, |position| position.index);
+            let index = last_index(heartbeat, self.0.log_tail(series, from).await?).max(from);
+            let time = heartbeat.map(|heartbeat| heartbeat.at).max(snapshot.map(|position| position.taken_at));
+
+            let is_later = if series.cluster == own.cluster {
+                let extent = Extent { number: series.number, index, time };
+                ![0, reached].contains(&index) && extent.is_later_than(Extent { index: reached, ..chosen.extent() })
+            } else {
+                index > 0 && time.is_none_or(|time| time > chosen.last_written)
+            };
+            if is_later {
+                return Ok(Some(format!("the later series {series} has no complete snapshot")));
+            }
+        }
+
+        if let Place::Bucket(bucket) = &self.0
+            && bucket.versioning == Versioning::Forbidden
+            && bucket.is_versioned(&chosen.latest.file(MANIFEST)).await?
+        {
+            let why = "delete markers may hide later ones, and the credentials lack the right s3:ListBucketVersions";
+            return Ok(Some(why.to_owned()));
+        }
+        Ok(None)
     }
 
     /// The same from a snapshot that is not later than `start`.
@@ -136,7 +233,7 @@ impl Repository {
             end.expect(until, later, series.latest.position.index)?;
             let (cluster, position) = (backup.cluster().to_owned(), backup.position);
             let log = LogSpan { folder, through: end.index, until };
-            return Ok(Prepared { cluster, snapshot, position, log, setup, warnings, sha256 });
+            return Ok(Prepared { cluster, snapshot, position, log, setup, warnings, sha256, reaches: end.at });
         }
         bail!("{}; `quorate snapshot list` shows earlier backups, which --to-time chooses", warnings.join("; "))
     }
@@ -170,6 +267,15 @@ impl Repository {
         })
         .await
     }
+}
+
+fn last_index(heartbeat: Option<Heartbeat>, tail: Option<(u64, Timestamp)>) -> u64 {
+    heartbeat.map(|heartbeat| heartbeat.index).max(tail.map(|(index, _)| index)).unwrap_or_default()
+}
+
+/// The storage's time of a file after `backup`, unless it is that of a copy. It stands in where no heartbeat gives one.
+fn original_time(backup: &Backup, stored_at: Timestamp) -> Option<Timestamp> {
+    (backup.completed_at?.duration_since(backup.position.taken_at).abs() < UPLOAD_LIMIT).then_some(stored_at)
 }
 
 /// Reads the whole file.
@@ -216,49 +322,4 @@ impl End {
         let why = broken.as_deref().unwrap_or("the rest of the log is missing");
         bail!("the log can be read only up to {at} ({why}); to restore that much, pass --to-time {at}")
     }
-}
-
-fn is_before(backup: &Backup, until: Until) -> bool {
-    match until {
-        Until::End => true,
-        Until::Revision(revision) => backup.position.revision <= revision,
-        Until::Time(time) => backup.position.taken_at <= time,
-    }
-}
-
-/// The latest series that began before `until`. Among several clusters it is chosen only if it succeeds all the others.
-pub(crate) fn choose<'a>(all: &'a [Listed], until: Until, cluster: Option<&str>) -> anyhow::Result<&'a Listed> {
-    ensure!(!all.is_empty(), "there are no backups there; check the URL or the directory");
-    let wanted = cluster.unwrap_or_default();
-    let own: Vec<&Listed> = all.iter().filter(|series| series.latest.cluster().starts_with(wanted)).collect();
-    let earliest = own.iter().map(|series| series.first().position).min_by_key(|position| position.taken_at);
-    let SnapshotPosition { revision, taken_at, .. } = earliest
-        .with_context(|| format!("there are no backups of cluster {wanted}; `quorate snapshot list` shows the ids"))?;
-    let mut candidates = own.into_iter().filter(|series| is_before(series.first(), until));
-    let chosen = candidates.next_back().with_context(|| {
-        format!("the backups begin at {taken_at} (revision {revision}), after the point that was asked for")
-    })?;
-    let is_rival = |other: &&Listed| {
-        other.latest.cluster() != chosen.latest.cluster() && Some(other.last_written) > chosen.first().completed_at
-    };
-    if let Some(other) = candidates.clone().find(is_rival) {
-        let (one, other) = (chosen.latest.cluster(), other.latest.cluster());
-        bail!("clusters {one} and {other} both wrote backups there at the same time; choose one with --cluster");
-    }
-
-    let mut seen = BTreeSet::from([chosen.latest.cluster()]);
-    let mut others = candidates.rev().filter(|other| seen.insert(other.latest.cluster()));
-    if let Some(other) = others.find(|other| !succeeds(&chosen.latest, &other.latest)) {
-        bail!(
-            "cluster {} wrote last, but may be a new or emptied one in the place of cluster {}; choose one with --cluster",
-            chosen.latest.cluster(),
-            other.latest.cluster()
-        );
-    }
-    Ok(chosen)
-}
-
-/// A restore raises the revisions beyond all earlier ones. A new cluster has had none.
-fn succeeds(later: &Backup, earlier: &Backup) -> bool {
-    later.position.revision.0 > earlier.position.revision.0.max(BUMP_REVISION) && later.bytes >= earlier.bytes / 2
 }

@@ -6,7 +6,7 @@
 
 mod isolation;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -23,16 +23,22 @@ const MARK: &str = "rehearsal.json";
 const START_CHECK: &str = "poststarthook/rehearsal";
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The beginnings of the flags that name production's addresses, directories, signing keys or runtime, or that start pods.
-const PRODUCTION_FLAGS: [&str; 15] = [
+/// The beginnings of the flags that name production's addresses, servers, directories, keys or runtime, or that start pods.
+const PRODUCTION_FLAGS: [&str; 21] = [
     "archive-",
     "audit-",
+    "authentication-config",
+    "authentication-token-webhook-",
+    "authorization-config",
+    "authorization-webhook-",
     "cgroup-root",
     "client-ca-file",
     "containerd-address",
+    "encryption-provider-config",
     "manifests",
     "node-external-ip",
     "node-ipv6",
+    "oidc-",
     "pod-manifest-path",
     "provider-id",
     "service-account-key-file",
@@ -42,9 +48,22 @@ const PRODUCTION_FLAGS: [&str; 15] = [
     "virtual-ip",
 ];
 
-/// Whether a rehearsal takes a flag over from production.
-pub fn inherits(flag: &str) -> bool {
-    !PRODUCTION_FLAGS.iter().any(|start| flag.starts_with(start))
+/// The items of lists that make a member call production's servers.
+const PRODUCTION_ITEMS: [(&str, &str); 2] =
+    [("authorization-mode", "Webhook"), ("enable-admission-plugins", "ImagePolicyWebhook")];
+
+/// Removes from production's flags what a rehearsal must not take over, and returns that.
+pub fn isolate_flags(flags: &mut BTreeMap<String, String>) -> Vec<String> {
+    let is_production = |flag: &String, _: &mut String| PRODUCTION_FLAGS.iter().any(|start| flag.starts_with(start));
+    let mut left_out: Vec<String> = flags.extract_if(.., is_production).map(|(flag, _)| flag).collect();
+
+    for (flag, item) in PRODUCTION_ITEMS {
+        let Some(list) = flags.remove(flag) else { continue };
+        let (removed, kept): (Vec<&str>, Vec<&str>) = list.split(',').partition(|other| other.trim() == item);
+        left_out.extend(removed.first().map(|_| format!("{flag}={item}")));
+        flags.extend((!kept.is_empty()).then(|| (flag.to_owned(), kept.join(","))));
+    }
+    left_out
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +117,7 @@ impl Rehearsal {
                 server.env().clock.sleep(RETRY).await;
             }
 
+            server.outbound().distrust_services(false);
             tracing::warn!("this cluster is a rehearsal: pods start only in namespaces with the label {LABEL}=run");
             server.set_start_check(START_CHECK, None);
         });
@@ -107,6 +127,28 @@ impl Rehearsal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rehearsal_inherits_no_server_of_production() {
+        let isolated = |words: &str| {
+            let pairs = words.split(' ').filter_map(|word| word.split_once('='));
+            let mut flags = pairs.map(|(flag, value)| (flag.to_owned(), value.to_owned())).collect();
+            format!("{} {flags:?}", isolate_flags(&mut flags).join(" "))
+        };
+
+        assert_eq!(
+            isolated(
+                "authorization-mode=Node,Webhook,RBAC authorization-webhook-config-file=f oidc-issuer-url=u max-pods=9"
+            ),
+            r#"authorization-webhook-config-file oidc-issuer-url authorization-mode=Webhook {"authorization-mode": "Node,RBAC", "max-pods": "9"}"#
+        );
+        assert_eq!(
+            isolated(
+                "enable-admission-plugins=ImagePolicyWebhook audit-webhook-config-file=f encryption-provider-config=f"
+            ),
+            "audit-webhook-config-file encryption-provider-config enable-admission-plugins=ImagePolicyWebhook {}"
+        );
+    }
 
     #[test]
     fn a_directory_serves_a_rehearsal_or_a_real_cluster() {

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 from email.message import Message
+from hashlib import sha256
 from pathlib import Path
 
 KEY, SECRET = "testkey", "testsecret"
@@ -39,9 +40,17 @@ def objects(path: str) -> list[str]:
     return sorted(found for name, is_folder in names for found in (objects(name) if is_folder else [name]))
 
 
+def as_owner(method: str, path: str, body: str = "") -> None:
+    """A signed request with all rights. A range such as [1-9] in the path makes several."""
+    signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"owner:{SECRET}", "-H", f"x-amz-content-sha256: {sha256(body.encode()).hexdigest()}"]
+    request = ["-X", method, "-H", "Content-Type: application/xml", "--data-binary", body, f"http://127.0.0.1:{S3_PORT}/{path}"]
+    subprocess.run(["curl", "--silent", "--fail-with-body", "--noproxy", "*", *signed, *request], check=True)
+
+
 def start_server(weed: str) -> subprocess.Popen[bytes]:
     identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Read", "Write", "List"]}
-    Path("s3.json").write_text(json.dumps({"identities": [identity]}))
+    owner = {"name": "owner", "credentials": [{"accessKey": "owner", "secretKey": SECRET}], "actions": ["Admin"]}
+    Path("s3.json").write_text(json.dumps({"identities": [identity, owner]}))
     flags = ["-dir=/tmp", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=512"]
     flags += ["-volume.max=200", "-filer", "-s3", f"-s3.domainName={DOMAIN}", "-s3.config=/proc/self/cwd/s3.json"]
     # It puts sockets into /tmp, so it gets one of its own.
@@ -58,8 +67,8 @@ class Proxy:
         self.requests: list[tuple[str, str]] = []
 
     def listen(self) -> "Proxy":
-        """Writes its certificate to s3.crt in the current folder."""
-        subject = ["-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
+        """Writes its certificate to s3.crt in the current folder. It is marked as a CA, as self-signed ones usually are."""
+        subject = ["-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:TRUE"]
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key"]
         subprocess.run(["openssl", "req", "-x509", *key, *subject, "-out", "s3.crt"], check=True, capture_output=True)
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -60,9 +60,9 @@ def start_one_of_three(number: int, url: str, *flags: str) -> Member:
     return Member(6443 + number, "server", *own, *shared, *(["--kubeconfig=kc"] if number == 0 else []))
 
 
-def restore_three(url: str) -> list[Member]:
+def restore_three(url: str, *flags: str) -> list[Member]:
     for number in range(3):
-        told = said("snapshot", "restore", url, KEY, *S3, f"--name=m{number}", f"--data-dir=new{number}", initial(2480))
+        told = said("snapshot", "restore", url, KEY, *S3, f"--name=m{number}", f"--data-dir=new{number}", initial(2480), *flags)
         assert f"quorate server --config {os.getcwd()}/new{number}/restored.yaml" in told, told
     return [member.ready() for member in [Member(6543 + own, "server", f"--config=new{own}/restored.yaml") for own in range(3)]]
 
@@ -99,7 +99,7 @@ def total_loss() -> None:
     for path in ("old0", "old1", "old2", "pki"):
         shutil.rmtree(path)
 
-    for member in restore_three(url):
+    for member in restore_three(url, "--force"):
         after = contents_of(member)
         assert after == before, f"{after} differs from {before}"
     print(f"ok: three restored members serve the same {len(before)} objects")
@@ -464,7 +464,7 @@ def retention() -> None:
 
 
 def choice() -> None:
-    """A reinstalled machine's new cluster does not hide the real one, and a restore names CAs that have been replaced."""
+    """A reinstalled machine's new cluster does not hide the real one, and a restore brings back no CA that has been replaced."""
     url = "s3://test/choice"
     member = up(url)
     member.save("precious")
@@ -487,10 +487,99 @@ def choice() -> None:
     assert len(table) == 2 and real in table
     assert restored_names(url, f"--cluster={real}") == {"precious", "later"}
 
-    assert "the CAs were changed" in said(*restore, f"--to-time={before_rotation}")
-    shutil.rmtree("new/pki")
-    os.rename("new/pki.latest", "new/pki")
+    assert "add --replace-pki" in said(*restore, f"--to-time={before_rotation}")
     assert Member(6443, "up", "--config=new/restored.yaml", "--replace-pki", kubeconfig="real.kc").ready().names() == {"precious"}
+
+
+def copied() -> None:
+    """In a copy whose older series was stored last, the later one wins; and one that cannot be restored is not passed over."""
+    url, copy = "s3://test/original", "s3://test/copy"
+    member = up(url)
+    member.save("early")
+    member.kill()
+    # A log that ends with another entry than the store's cannot be resumed.
+    last = stored(url, ".log")[-1]
+    bucket.filer("PUT", f"{last[:-20]}{'0' * 16}.log", bucket.filer("GET", last)[1])
+    bucket.filer("DELETE", last)
+    member = up(url)
+    member.save("late")
+    member.kill()
+    bucket.filer("PUT", last, bucket.filer("GET", f"{last[:-20]}{'0' * 16}.log")[1])
+    bucket.filer("DELETE", f"{last[:-20]}{'0' * 16}.log")
+
+    def duplicate(series: str) -> None:
+        for name in stored(url, ""):
+            if f"/{series}-" in name:
+                bucket.filer("PUT", name.replace("original", "copy"), bucket.filer("GET", name)[1])
+
+    duplicate("000002")
+    second = int(time.time())
+    until("a later time in the bucket", lambda: time.time() > second + 2)
+    duplicate("000001")
+    assert restored_names(copy) == {"early", "late"}
+    assert [(row["time"], row["logUntil"]) for row in listed(copy)] == [(row["time"], row["logUntil"]) for row in listed(url)]
+
+    bucket.filer("DELETE", stored(copy, ".manifest")[-1])
+    hint = refused("has no complete snapshot", "snapshot", "restore", copy, "--data-dir=new", KEY, *S3).split()[-1]
+    assert restored_names(copy, f"--to-time={hint}") == {"early"}
+
+
+def versioning() -> None:
+    """Delete markers hide nothing from a restore. Without the rights to versions it says so, and uploads go on."""
+    url = "s3://versioned/p"
+    bucket.as_owner("PUT", "versioned")
+    bucket.as_owner("PUT", "versioned?versioning=", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
+
+    def forbid(word: str) -> None:
+        proxy.fault = lambda _method, path: (403, "AccessDenied") if word in path else None
+
+    def written() -> list[str]:
+        return [path[1:] for method, path in proxy.requests if method == "PUT"]
+
+    forbid("version")
+    member = up(url)
+    member.save("first")
+    earlier = len(written())
+    member.save("second")
+    member.kill()
+    for name in written()[earlier:]:
+        bucket.as_owner("DELETE", name)
+
+    restore = ["snapshot", "restore", url, "--name=a", "--data-dir=new", "--force", KEY, *S3]
+    for name in {name for name in written() if "/heartbeat/" in name}:
+        bucket.as_owner("DELETE", name)
+    hint = refused("s3:ListBucketVersions", *restore).split()[-1]
+    assert restored_names(url, f"--to-time={hint}") == {"first"}
+    forbid("versionId")
+    hint = refused("s3:GetObjectVersion", *restore).split()[-1]
+    assert restored_names(url, f"--to-time={hint}") == {"first"}
+    proxy.heal()
+    assert restored_names(url) == {"first", "second"}
+
+    # More than a page of versions before the log's last object.
+    log = [name for name in written() if name.endswith(".log")]
+    bucket.as_owner("PUT", f"{log[-2]}.foreign[1-1100]")
+    for name in set(written()):
+        bucket.as_owner("DELETE", name)
+    assert not listed(url) and "behind delete markers" in said(*restore)
+    assert any("version-id-marker" in path for _method, path in proxy.requests)
+    assert Member(6443, "up", "--config=new/restored.yaml").ready().names() == {"first", "second"}
+
+
+def running_source() -> None:
+    """A cluster that writes nothing to its store is noticed, also with the longest time between uploads."""
+    url = "s3://test/running"
+    member = up(url, "--backup-upload-interval=1m")
+    until("a snapshot", lambda: member.report().get("restorableTo") and member.report("/").get("restorableTo"))
+    sources = [["data"], [url, KEY, *S3]]
+    for number, source in enumerate(sources):
+        refused("pass --force", "snapshot", "restore", *source, f"--data-dir=new{number}")
+        assert not os.listdir(f"new{number}")
+        said("snapshot", "restore", *source, f"--data-dir=forced{number}", "--force")
+
+    member.kill()
+    for number, source in enumerate(sources):
+        said("snapshot", "restore", *source, f"--data-dir=new{number}")
 
 
 def node_words(name: str, member: Member) -> list[str]:
@@ -537,6 +626,12 @@ def rehearsal() -> None:
     priorities = {"groupPriorityMinimum": 1, "versionPriority": 1}
     for name in ("shop", "mailer"):
         production.post(apis, f"v1.{name}.test", spec={"group": f"{name}.test", "version": "v1", "service": {"namespace": name, "name": "api"}, **priorities})
+    versions = [{"name": name, "served": True, "storage": name == "v1", "schema": {"openAPIV3Schema": {"type": "object"}}} for name in ("v1", "v2")]
+    conversion = {"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v1"], "clientConfig": hook["clientConfig"]}}
+    orders = {"group": "sales.test", "scope": "Cluster", "names": {"kind": "Order", "plural": "orders"}, "versions": versions, "conversion": conversion}
+    production.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "orders.sales.test", spec=orders)
+    order = {"apiVersion": "sales.test/v1", "kind": "Order", "metadata": {"name": "first"}}
+    until("an order", lambda: production.call("POST", "/apis/sales.test/v1/orders", order)[0] == 201)
     production.save("kept")
 
     restore = ["snapshot", "restore", url, "--name=a", KEY, *S3]
@@ -550,7 +645,9 @@ def rehearsal() -> None:
     until("the chosen pods", lambda: running(copy) == {"shop"})
     until("the refusal of the others", lambda: "is a rehearsal" in str(copy.items(f"{NAMESPACES}/mailer/events")))
     assert not copy.items(f"{NAMESPACES}/mailer/pods") and copy.items(NODES).keys() == {"a"} and copy.names() == {"kept"}
-    assert [name for name in copy.items(apis) if name.endswith(".test")] == ["v1.shop.test"]
+    assert [name for name in copy.items(apis) if name.endswith(("shop.test", "mailer.test"))] == ["v1.shop.test"]
+    assert copy.call("GET", "/apis/sales.test/v1/orders/first")[0] == 200
+    assert "a-rehearsal-calls-no-webhook" in copy.call("GET", "/apis/sales.test/v2/orders/first")[1]["message"]
     copy.await_health("/")
     assert "is a rehearsal" in copy.warnings() and len({name.split("/")[2] for name in stored(url, "")}) == 1
 
@@ -703,7 +800,8 @@ def cost_figure() -> None:
 
 
 CASES = {case.__name__: case for case in (total_loss, disaster, faults, bad_input, key_rotation, small_disk)}
-CASES |= {case.__name__: case for case in (joined_leader, bad_files, providers, retention, choice, rehearsal, rehearsed_hub, range_taken)}
+CASES |= {case.__name__: case for case in (joined_leader, bad_files, providers, retention, choice, copied, versioning, running_source)}
+CASES |= {case.__name__: case for case in (rehearsal, rehearsed_hub, range_taken)}
 NAMES = CHOSEN or list(CASES)
 CASES |= {case.__name__: case for case in (released, restore_figure, undo_figure, cost_figure)}
 

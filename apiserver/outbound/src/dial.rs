@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -96,6 +97,9 @@ impl Route {
     async fn addresses(&self) -> Result<Vec<SocketAddr>, Fault> {
         let Some(service) = &self.service else { return lookup(&self.host, self.port).await };
         let ServiceReference { name, port, .. } = service;
+        if self.outbound.distrusts_services.load(Ordering::Relaxed) {
+            return Err(Fault::Service(format!("the endpoints of service {name:?} are not current")));
+        }
         Err(Fault::Service(match service.resolve(&self.outbound.storage).await {
             Ok(Resolved::Ready(mut addresses)) => {
                 let first = self.outbound.env.random.below(addresses.len() as u64);

@@ -26,6 +26,7 @@ mod tls;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -50,6 +51,7 @@ pub struct Outbound {
     storage: Storage,
     env: Env,
     scope: Scope,
+    distrusts_services: Arc<AtomicBool>,
 }
 
 /// Whom a client calls, and how the two know each other.
@@ -81,7 +83,12 @@ impl Target {
 
 impl Outbound {
     pub fn new(storage: Storage, env: Env, scope: &Scope) -> Self {
-        Self { storage, env, scope: scope.part("outbound") }
+        Self { storage, env, scope: scope.part("outbound"), distrusts_services: Arc::default() }
+    }
+
+    /// While this is set, no client dials a Service: its stored endpoints may be another cluster's.
+    pub fn distrust_services(&self, is_set: bool) {
+        self.distrusts_services.store(is_set, Ordering::Relaxed);
     }
 
     /// The same with connections that outlive the server, until the guard is dropped.

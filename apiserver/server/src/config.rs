@@ -55,6 +55,8 @@ pub struct ServerConfig {
     /// How long one request waits for all its admission webhooks together.
     pub webhook_budget: Duration,
     pub audit: Option<audit::Config>,
+    /// No Service is dialled until a call of `Outbound::distrust_services` allows it.
+    pub distrusts_services: bool,
     /// Connections of one listener, its reserves included; clients beyond them get 429.
     pub max_connections: u32,
     /// The memory that the whole process may use; the budget of requests and connections is derived from it.
@@ -94,6 +96,7 @@ impl Default for ServerConfig {
             seats: fairness::DEFAULT_SEATS,
             webhook_budget: admission::DEFAULT_BUDGET,
             audit: None,
+            distrusts_services: false,
             request_timeout: deadline::DEFAULT,
             max_connections: MAX_CONNECTIONS,
             memory_bytes: memory::DEFAULT_BYTES,

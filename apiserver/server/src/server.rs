@@ -151,6 +151,7 @@ impl Server {
     ) -> Result<Self, OpenError> {
         let (storage, metrics) = (Storage::new(store), Metrics::register(&config.metrics)?);
         let outbound = Outbound::new(storage.clone(), env.clone(), &scope);
+        outbound.distrust_services(config.distrusts_services);
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
         let (namespaces, converter) = (Namespaces::start(source), metrics.converter(&env, &outbound));
         let definitions = Arc::new(Definitions::start(source, config.registry()));

@@ -48,8 +48,20 @@ pub(super) fn explain(error: object_store::Error) -> anyhow::Error {
         return anyhow!(text);
     }
 
+    explain_failure(error)
+}
+
+pub(super) fn explain_answer(status: http::StatusCode, body: &str) -> String {
+    refusal(&format!("status code: {status}: {body}")).unwrap_or_default()
+}
+
+/// For a request that got no answer.
+pub(super) fn explain_failure(error: impl std::error::Error + Send + Sync + 'static) -> anyhow::Error {
     match anyhow::Error::new(error).root_cause() {
         cause if cause.is::<WrongRegion>() => anyhow!("{cause}"),
+        cause if cause.to_string().contains("invalid peer certificate") => {
+            anyhow!("the bucket's server has an {cause}; check --s3-ca-file and the name in --s3-endpoint")
+        }
         cause => anyhow!("a request to the bucket failed: {cause}; check --s3-endpoint and the network"),
     }
 }

@@ -1,26 +1,29 @@
 //! Gives the S3 library our HTTP client and our cryptography, so that the binary has one of each.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use http_body_util::{BodyExt, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
 use object_store::client::{
     self, CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, HttpClient, HttpError, HttpErrorKind,
     HttpRequest, HttpRequestBody, HttpResponse, HttpService, Signer, SigningAlgorithm,
 };
+use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_net::tls::{ClientAuth, Verify, client_config, system_client_config};
 use ring::{digest, hmac};
 use rustls::RootCertStore;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
 
 use super::Connection;
 use super::errors::WrongRegion;
+use super::trust::CaFile;
 
 /// A request and its answer each have this long, and more for their size.
 const BASE_LIMIT: Duration = Duration::from_secs(10);
@@ -33,19 +36,21 @@ const MAX_ANSWER_BYTES: usize = 128 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
     client: Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
-    region: String,
-    clock: Clock,
+    pub(super) region: String,
+    pub(super) clock: Clock,
+    /// The date of the latest answer.
+    pub(super) server_time: Arc<Mutex<Option<Timestamp>>>,
 }
 
 impl Transport {
     pub(super) fn new(connection: &Connection, clock: Clock) -> anyhow::Result<Self> {
-        let trusting = |roots| client_config(Verify::Roots(roots), ClientAuth::None, &[]);
+        let trusting = |verify| client_config(verify, ClientAuth::None, &[]);
         let tls = match &connection.ca_pem {
-            Some(pem) => trusting(roots(pem).context("--s3-ca-file")?)?,
+            Some(pem) => trusting(Verify::Custom(Arc::new(CaFile::parse(pem).context("--s3-ca-file")?)))?,
             None if connection.is_tls() => {
                 system_client_config().context("this machine has no CAs; install them, or pass --s3-ca-file")?
             }
-            None => trusting(RootCertStore::empty())?,
+            None => trusting(Verify::Roots(RootCertStore::empty()))?,
         };
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
@@ -56,6 +61,7 @@ impl Transport {
             client: Client::builder(TokioExecutor::new()).build(connector),
             region: connection.region.clone(),
             clock,
+            server_time: Arc::default(),
         })
     }
 
@@ -66,15 +72,6 @@ impl Transport {
 
         (is_refusal && !region.is_empty() && region != self.region).then(|| WrongRegion(region.to_owned()))
     }
-}
-
-fn roots(pem: &str) -> anyhow::Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        roots.add(certificate?)?;
-    }
-    ensure!(!roots.is_empty(), "it holds no certificate in PEM");
-    Ok(roots)
 }
 
 fn limit(bytes: usize) -> Duration {
@@ -101,6 +98,9 @@ impl HttpService for Transport {
         if let Some(wrong) = self.wrong_region(&head) {
             return Err(HttpError::new(HttpErrorKind::Unknown, wrong));
         }
+        let date = head.headers.get(http::header::DATE);
+        *self.server_time.lock() = date.and_then(|date| DateTimeParser::new().parse_timestamp(date.as_bytes()).ok());
+
         let length = head.headers.get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let reading = limit(length.unwrap_or(1 << 20));
         let body = self.clock.timeout(reading, Limited::new(body, MAX_ANSWER_BYTES).collect()).await;

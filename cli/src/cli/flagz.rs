@@ -8,6 +8,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use crate::cli::{Cli, Command};
 use crate::flags::backup::continuous::Given;
+use crate::flags::yaml_file::is_repeated;
 
 pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
     let mut command = crate::flags::tilde::in_paths(super::help::command());
@@ -31,9 +32,9 @@ fn given(command: &clap::Command, matches: &ArgMatches) -> (String, Vec<Given>) 
     let Some((name, matches)) = matches.subcommand() else { return Default::default() };
     let entry = |flag: &clap::Arg| {
         let id = flag.get_id().as_str();
-        let values = matches.try_get_raw(id).ok()??.map(OsStr::to_string_lossy).collect::<Vec<_>>();
+        let values = matches.try_get_raw(id).ok()??.map(|value| value.to_string_lossy().into_owned()).collect();
         let value_name = flag.get_value_names().and_then(<[_]>::first).map(ToString::to_string).unwrap_or_default();
-        let given = Given { name: flag.get_long()?.to_owned(), value: values.join(","), value_name };
+        let given = Given { name: flag.get_long()?.to_owned(), values, is_repeated: is_repeated(flag), value_name };
         (matches.value_source(id) == Some(ValueSource::CommandLine)).then_some(given)
     };
     let flags = command.find_subcommand(name).into_iter().flat_map(clap::Command::get_arguments);

@@ -13,6 +13,7 @@ use anyhow::{Context, bail};
 use futures::AsyncReadExt;
 use quorate_api::quorate::routes::SNAPSHOT_PATH;
 use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
+use quorate_backup::Activity;
 use quorate_env::Env;
 use quorate_operations::migration::{etcd_snapshot, export, import};
 use quorate_operations::rehearsal::{self, Rehearsal};
@@ -200,6 +201,10 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
     }
     if is_backups {
         return from_backups::run(flags, &wanted, &data_dir);
+    }
+    if let Some(archive) = flags.archive.as_ref().filter(|_| !flags.force && !flags.rehearsal) {
+        let watch = async { Activity::of_archive(archive.clone(), &Env::real().clock).await?.expect_none().await };
+        command::block_on(watch).with_context(|| archive.display().to_string())?;
     }
     let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {
         Ok(backup::restore(&wanted, find, sealing, &Env::real().random)?)

@@ -219,6 +219,9 @@ pub(crate) struct Restore {
     /// Make a copy that can run beside the original: it has new CAs, takes no address, and only reads the bucket.
     #[arg(long, conflicts_with_all = ["target", "initial_cluster"])]
     pub rehearsal: bool,
+    /// Restore although the backups or the archive are still being written, and so their cluster runs.
+    #[arg(long)]
+    pub force: bool,
     /// The namespaces in which the rehearsal starts pods [default: none].
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "rehearsal")]
     pub rehearsal_namespaces: Vec<String>,

@@ -12,7 +12,9 @@ use prometheus::PullingGauge;
 use quorate_apiserver_pki::identity::Identity;
 use quorate_apiserver_server::server::Server;
 use quorate_apiserver_services::backup::history::{DELETION_MARKER, Question, Source, Version};
-use quorate_backup::{Backups, Config, Entry, Freshness, Notice, Offsite, OffsiteConfig, Query, Setup, When};
+use quorate_backup::{
+    Backups, Config, Entry, FlagValue, Freshness, Notice, Offsite, OffsiteConfig, Query, Setup, When,
+};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
 use quorate_reflector::client::Client;
@@ -103,20 +105,32 @@ fn register_metrics(offsite: &Offsite, registry: &prometheus::Registry) -> prome
 fn setup((command, given): &(String, Vec<Given>), pki_dir: &Path) -> anyhow::Result<Setup> {
     let pki = read_pki(pki_dir).with_context(|| format!("cannot back up {}", pki_dir.display()))?;
     let mut setup = Setup { pki, command: command.clone(), ..Setup::default() };
-    for Given { name, value, value_name } in given {
+    for flag @ Given { name, values, is_repeated, .. } in given {
         if OF_THE_MEMBER.contains(&name.as_str()) {
-            setup.member_flags.insert(name.clone(), value.clone());
+            setup.member_flags.insert(name.clone(), values.join(","));
             continue;
         }
-        let path = tilde::expand(value.into()).ok().filter(|_| matches!(value_name.as_str(), "FILE" | "DIR"));
-        let path = path.filter(|path| path.exists()).map(std::path::absolute).transpose()?;
-        let value = path.map_or_else(|| value.clone(), |path| path.display().to_string());
-        if value_name == "FILE" && !KEY_FILES.iter().chain(&NOT_COPIED).any(|other| other == name) {
-            setup.files.extend(read_small(Path::new(&value)).map(|text| (name.clone(), text)));
+
+        let mut values = values.iter().map(|value| flag_value(flag, value)).collect::<anyhow::Result<Vec<_>>>()?;
+        let joined = values.iter().map(|item| item.value.as_str()).collect::<Vec<_>>().join(",");
+        if *is_repeated && joined.contains(',') {
+            setup.lists.insert(name.clone(), values);
+        } else if let [only] = &mut values[..] {
+            setup.files.extend(only.file.take().map(|text| (name.clone(), text)));
         }
-        setup.flags.insert(name.clone(), value);
+        setup.flags.insert(name.clone(), joined);
     }
     Ok(setup)
+}
+
+/// A path becomes absolute, and a file of configuration is read.
+fn flag_value(Given { name, value_name, .. }: &Given, value: &str) -> anyhow::Result<FlagValue> {
+    let path = tilde::expand(value.into()).ok().filter(|_| matches!(value_name.as_str(), "FILE" | "DIR"));
+    let path = path.filter(|path| path.exists()).map(std::path::absolute).transpose()?;
+    let value = path.map_or_else(|| value.to_owned(), |path| path.display().to_string());
+
+    let is_copied = value_name == "FILE" && !KEY_FILES.iter().chain(&NOT_COPIED).any(|other| other == name);
+    Ok(FlagValue { file: is_copied.then(|| read_small(Path::new(&value))).flatten(), value })
 }
 
 /// A restore names the files that it lacks.

@@ -237,6 +237,7 @@ impl ControlPlane {
             cluster: cluster.clone(),
             metrics: metrics.clone(),
             audit,
+            distrusts_services: flags.backup.rehearsal.is_some(),
             max_connections: open_files::connections(listeners.len())?,
             ..server_config(flags)?
         };

@@ -177,7 +177,7 @@ async fn a_key_service_may_change_its_key_and_die_and_its_backups_outlive_the_me
     let last = place.keep("late").await;
     assert!(place.passes("/readyz").await && !place.passes("/healthz/kms-providers").await);
     turn(2);
-    let restore = format!("snapshot restore saved --name x --data-dir new --archive log --to-revision {last}");
+    let restore = format!("snapshot restore saved --name x --data-dir new --archive log --force --to-revision {last}");
     assert!(refusal(place.run(&restore)).ends_with("give the old cluster's --encryption-provider-config"));
     let clock = Env::real().clock;
     let deadline = clock.now() + Duration::from_secs(60);

@@ -97,7 +97,7 @@ async fn default_backups_are_verified_and_outlive_the_key_that_they_began_with()
     assert!(said(place.run("history secret/new")).contains(" revision "));
     drop(running);
 
-    let restore = format!("snapshot restore data --name x --data-dir data --to-time {early}");
+    let restore = format!("snapshot restore data --name x --data-dir data --force --to-time {early}");
     assert!(refusal(place.run(&restore)).contains("holds a store already"));
     std::fs::remove_dir_all(place.at("data/store")).unwrap();
     write_keys(&first);

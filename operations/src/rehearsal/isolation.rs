@@ -17,6 +17,8 @@ use super::LABEL;
 
 const DONE_KEY: &str = "local/-/rehearsal/isolated";
 const NAME: &str = "quorate-rehearsal";
+/// Does not exist; clients see it in the error.
+const NO_SERVICE: &str = "a-rehearsal-calls-no-webhook-of-production";
 /// No restored webhook is called, and no restored policy can object.
 const GROUPS: [&str; 2] = ["system:masters", "quorate:break-glass"];
 const PARALLEL_REQUESTS: usize = 16;
@@ -31,7 +33,8 @@ enum Change {
     Delete,
 }
 
-const RULES: [(Resource, Rule); 8] = [
+const RULES: [(Resource, Rule); 9] = [
+    (Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition"), conversion),
     (Resource::new(ADMISSION, "mutatingwebhookconfigurations", "MutatingWebhookConfiguration"), webhooks),
     (Resource::new(ADMISSION, "validatingwebhookconfigurations", "ValidatingWebhookConfiguration"), webhooks),
     (Resource::new("apiregistration.k8s.io/v1", "apiservices", "APIService"), api_service),
@@ -109,6 +112,15 @@ fn webhooks(configuration: &Value, chosen: &Namespaces) -> Option<Change> {
     (kept.len() < all.len()).then(|| Change::Patch(json!({"webhooks": kept})))
 }
 
+/// Conversions then fail. Without a webhook they would succeed, and pass off one version's fields as another's.
+fn conversion(definition: &Value, chosen: &Namespaces) -> Option<Change> {
+    let target = definition.pointer("/spec/conversion/webhook/clientConfig")?;
+    let nowhere = json!({"url": null, "service": {"namespace": "kube-system", "name": NO_SERVICE, "path": null}});
+
+    (!chosen.contains(text(target, "/service/namespace")))
+        .then(|| Change::Patch(json!({"spec": {"conversion": {"webhook": {"clientConfig": nowhere}}}})))
+}
+
 /// Its server is production's, or does not run and would keep every namespace from being deleted.
 fn api_service(api: &Value, chosen: &Namespaces) -> Option<Change> {
     let namespace = api["spec"]["service"]["namespace"].as_str()?;
@@ -133,13 +145,13 @@ fn pod(pod: &Value, chosen: &Namespaces) -> Option<Change> {
     (!stays).then_some(Change::Delete)
 }
 
-/// The endpoints in other member clusters of a federation, and the tunnels to them.
+/// The addresses of production's pods, the endpoints in other member clusters of a federation, and the tunnels to them.
 fn endpoint_slice(slice: &Value, _chosen: &Namespaces) -> Option<Change> {
-    let is_imported =
-        slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] == "quorate-federation-services";
+    let manager = slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"].as_str();
+    let is_derived = matches!(manager, Some("endpointslice-controller.k8s.io" | "quorate-federation-services"));
     let has_tunnels = slice["metadata"]["annotations"][WIREGUARD_PEERS_ANNOTATION].is_string();
 
-    (is_imported || has_tunnels).then_some(Change::Delete)
+    (is_derived || has_tunnels).then_some(Change::Delete)
 }
 
 fn policy() -> [(&'static str, Value); 2] {

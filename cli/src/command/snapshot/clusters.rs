@@ -1,25 +1,21 @@
 //! The clusters that have backups in one place, for a user who must choose among them.
 
 use jiff::Timestamp;
-use quorate_backup::{Listed, Repository};
+use quorate_backup::{Listed, Repository, latest_series};
 
 use super::SHOWN_DIGITS;
 use crate::command;
 
 /// The series that a cluster wrote last.
 pub(super) fn latest<'a>(all: &'a [Listed], cluster: &str) -> Option<&'a Listed> {
-    all.iter().rfind(|series| series.latest.cluster() == cluster)
+    latest_series(all).into_iter().find(|series| series.latest.cluster() == cluster)
 }
 
 /// Empty unless there are several.
 pub(super) async fn table(repository: &Repository, all: &[Listed], now: Timestamp) -> anyhow::Result<String> {
     let mut rows = Vec::new();
-    for (index, series) in all.iter().enumerate() {
+    for series in latest_series(all) {
         let cluster = series.latest.cluster();
-        if latest(&all[index + 1..], cluster).is_some() {
-            continue;
-        }
-
         let own = all.iter().flat_map(Listed::backups).filter(|backup| backup.cluster() == cluster);
         let first = own.map(|backup| backup.position.taken_at).min().unwrap_or(series.last_written);
         rows.push([
@@ -38,7 +34,7 @@ pub(super) async fn table(repository: &Repository, all: &[Listed], now: Timestam
     Ok(text)
 }
 
-pub(super) fn ago(time: Timestamp, now: Timestamp) -> String {
+fn ago(time: Timestamp, now: Timestamp) -> String {
     match now.duration_since(time).as_secs().max(0) {
         seconds @ ..120 => format!("{seconds}s ago"),
         seconds @ 120..7200 => format!("{}m ago", seconds / 60),

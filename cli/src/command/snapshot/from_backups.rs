@@ -9,10 +9,11 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use quorate_apiserver_encryption::{Keyring, Settings};
 use quorate_apiserver_pki::{token_key, write_private};
-use quorate_backup::{Keys, Listed, Prepared, ScratchDir, Setup};
+use quorate_backup::{Activity, FlagValue, Keys, Listed, Prepared, ScratchDir, Setup};
 use quorate_env::Env;
 use quorate_operations::rehearsal;
-use quorate_raft_store::backup::{self, BackupError};
+use quorate_raft_store::Revision;
+use quorate_raft_store::backup::{self, BackupError, Bump};
 use serde_json::Value;
 
 use super::clusters;
@@ -27,11 +28,10 @@ use crate::run::backups::KEY_FILES;
 const CONFIG: &str = "restored.yaml";
 /// Holds the files that flags name.
 const FILES: &str = "restored";
-/// Holds the cluster's last PKI, if that has other CAs than the restored one.
-const LATEST_PKI: &str = "pki.latest";
 const TOKEN_KEY_FLAGS: [&str; 2] = ["service-account-key-file", "service-account-signing-key-file"];
-/// A cluster that wrote so recently may still run.
-const RECENT: jiff::SignedDuration = jiff::SignedDuration::from_mins(2);
+
+/// The values of repeated flags, by name.
+type Lists = BTreeMap<String, Vec<String>>;
 
 pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) -> anyhow::Result<String> {
     ensure!(
@@ -45,7 +45,7 @@ pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) ->
     let source = Source::open(&flags.file, &flags.s3, &env)?;
     let keys = keys(flags, &source, &env)?;
     let scratch = ScratchDir::create(data_dir.join("restore.scratch"))?;
-    let (prepared, mut text) = command::block_on(prepare(flags, &source, &keys, scratch.path(), data_dir, &env))
+    let (prepared, highest, mut text) = command::block_on(prepare(flags, &source, &keys, scratch.path(), &env))
         .with_context(|| flags.file.display().to_string())?;
     for warning in &prepared.warnings {
         writeln!(text, "warning: {warning}; an earlier one is used, with the log after it")?;
@@ -58,7 +58,8 @@ pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) ->
     let (key_file, provider_config) = (flags.seal_key_file.clone(), flags.encryption_provider_config.clone());
     let settings = Settings { key_file, provider_config, ..Settings::default() };
     let sealing = command::block_on(Keyring::open(settings, data_dir, &env))?.sealing;
-    let wanted = backup::Restore { snapshot: prepared.snapshot, ..wanted.clone() };
+    let bump_revision = flags.bump_revision.map_or(Bump::ToTime { now: env.clock.wall(), above: highest }, Bump::By);
+    let wanted = backup::Restore { snapshot: prepared.snapshot, bump_revision, ..wanted.clone() };
     let (made, _) = backup::restore_span(&wanted, &prepared.log, None, &|id, _| keys.find(id), &sealing, &env.random)?;
     writeln!(
         text,
@@ -68,42 +69,41 @@ pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) ->
     Ok(text + &super::restored(data_dir, &wanted.name, &made) + &next)
 }
 
-/// Also returns what the user must know about the choice.
+/// Also returns the highest revision of any snapshot in the source, and what the user must know about the choice.
 async fn prepare(
     flags: &Restore,
     source: &Source,
     keys: &Keys,
     scratch: &Path,
-    data_dir: &Path,
     env: &Env,
-) -> anyhow::Result<(Prepared, String)> {
-    let now = env.clock.wall();
-    let all = source.repository.list().await?;
-    let mut text = clusters::table(&source.repository, &all, now).await?;
+) -> anyhow::Result<(Prepared, Revision, String)> {
+    let is_watched = !flags.force && !flags.rehearsal;
+    let activity = if is_watched { Some(Activity::of(&source.repository, &env.clock).await?) } else { None };
+    let repository = source.repository.with_deleted().await?;
+    let all = repository.list().await?;
+    let mut text = clusters::table(&repository, &all, env.clock.wall()).await?;
 
-    let mut prepared = match source.repository.prepare(flags.until(), flags.cluster.as_deref(), keys, scratch).await {
+    let mut prepared = match repository.prepare(flags.until(), flags.cluster.as_deref(), keys, scratch).await {
         Err(error) if !text.is_empty() => return Err(anyhow!("{error:#}\n{}", text.trim_end())),
         prepared => prepared?,
     };
+    if let Some(activity) = activity {
+        activity.expect_none().await?;
+    }
     if !text.is_empty() {
         text.push_str("--cluster chooses among these\n");
     }
-
-    let replaces_production = source.directory.is_none() && !flags.rehearsal;
-    let Some(Listed { latest, last_written, .. }) =
-        clusters::latest(&all, &prepared.cluster).filter(|_| replaces_production)
-    else {
-        return Ok((prepared, text));
-    };
-    if now.duration_since(*last_written) < RECENT {
-        writeln!(
-            text,
-            "warning: the cluster wrote a backup {}; if it still runs, do not start this copy, and restore with --rehearsal",
-            clusters::ago(*last_written, now)
-        )?;
+    if repository.has_read_deleted() {
+        text.push_str("warning: some of the restored objects were behind delete markers\n");
     }
 
-    let last = source.repository.setup(latest, keys).await;
+    let highest = all.iter().map(|series| series.latest.position.revision).max().unwrap_or_default();
+    let replaces_production = source.directory.is_none() && !flags.rehearsal;
+    let Some(Listed { latest, .. }) = clusters::latest(&all, &prepared.cluster).filter(|_| replaces_production) else {
+        return Ok((prepared, highest, text));
+    };
+
+    let last = repository.setup(latest, keys).await;
     if last.as_ref().is_ok_and(|last| take_token_keys(&mut prepared.setup, last)) {
         text.push_str(
             "warning: the token keys were changed after the restored time; the latest are used, so recreate older token \
@@ -114,14 +114,12 @@ async fn prepare(
     match last {
         Ok(last) if last.pki.get("ca.crt") == prepared.setup.pki.get("ca.crt") => {}
         Ok(last) => {
-            let directory = data_dir.join(LATEST_PKI);
-            write_pki(&directory, &last.pki, env)?;
-            writeln!(
-                text,
-                "warning: the CAs were changed after the restored time, so nodes and kubeconfigs may not trust the restored \
-                 ones; to use the latest, put {} in the place of pki, and start once with --replace-pki",
-                directory.display()
-            )?;
+            // Retired CAs may have been compromised, and nodes no longer trust them.
+            prepared.setup.pki = last.pki;
+            text.push_str(
+                "warning: the CAs were changed after the restored time; the latest are used, so add --replace-pki to the \
+                 first start\n",
+            );
         }
         Err(error) => {
             writeln!(
@@ -130,22 +128,32 @@ async fn prepare(
             )?;
         }
     }
-    Ok((prepared, text))
+    Ok((prepared, highest, text))
 }
 
 /// Gives `setup` the token keys of `latest`, since its own may have been retired. Returns whether they differed.
 fn take_token_keys(setup: &mut Setup, latest: &Setup) -> bool {
-    let replace = |own: &mut BTreeMap<String, String>, latest: &BTreeMap<String, String>, is_key: fn(&str) -> bool| {
+    fn replace<T: Clone + Eq>(
+        own: &mut BTreeMap<String, T>,
+        latest: &BTreeMap<String, T>,
+        is_key: fn(&str) -> bool,
+    ) -> bool {
         let before = own.clone();
         own.retain(|name, _| !is_key(name));
         own.extend(latest.clone().into_iter().filter(|(name, _)| is_key(name)));
         *own != before
-    };
+    }
     let is_flag: fn(&str) -> bool = |name| TOKEN_KEY_FLAGS.contains(&name);
 
     // The paths differ between members, so only the contents count as a change.
     replace(&mut setup.flags, &latest.flags, is_flag);
-    let files_differed = replace(&mut setup.files, &latest.files, is_flag);
+    let listed = |setup: &Setup| {
+        let lists = setup.lists.iter().filter(|(flag, _)| is_flag(flag));
+        lists.flat_map(|(_, items)| items).map(|item| item.file.clone()).collect::<Vec<_>>()
+    };
+    let lists_differed = listed(setup) != listed(latest);
+    replace(&mut setup.lists, &latest.lists, is_flag);
+    let files_differed = replace(&mut setup.files, &latest.files, is_flag) || lists_differed;
     replace(&mut setup.pki, &latest.pki, token_key::is_file) || files_differed
 }
 
@@ -178,13 +186,14 @@ fn write_setup(
     if !flags.rehearsal {
         write_pki(&data_dir.join("pki"), &setup.pki, env)?;
     }
-    let is_inherited = |flag: &str| !flags.rehearsal || rehearsal::inherits(flag);
-    let (mut values, left_out): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        setup.flags.clone().into_iter().partition(|(flag, _)| is_inherited(flag));
-    for (flag, content) in setup.files.iter().filter(|(flag, _)| is_inherited(flag)) {
+    let mut setup = setup.clone();
+    let left_out = if flags.rehearsal { isolate(&mut setup) } else { Vec::new() };
+    let mut values = setup.flags.clone();
+    for (flag, content) in &setup.files {
         let path = write_into(&data_dir.join(FILES), flag, content, env)?;
         values.insert(flag.clone(), path.display().to_string());
     }
+    let lists = write_lists(&setup, &data_dir.join(FILES), env)?;
     let given = [
         &flags.encryption_provider_config,
         &flags.recovery_key_file,
@@ -203,23 +212,53 @@ fn write_setup(
         values.insert("kubeconfig".to_owned(), data_dir.join("kubeconfig").display().to_string());
     }
     values.insert("data-dir".to_owned(), data_dir.display().to_string());
-    let command = place_member(&mut values, setup, wanted);
+    let command = place_member(&mut values, &setup, wanted);
     let path = data_dir.join(CONFIG);
-    write_private(&path, config(&values, &setup.member_flags)?.as_bytes(), env)?;
+    write_private(&path, config(&values, &lists, &setup.member_flags)?.as_bytes(), env)?;
     let mut next = format!(
         "wrote the PKI, and the old cluster's flags; check them, and start the member:\n  quorate {command} --config {}\n",
         path.display()
     );
-    let is_missing = |(_, value): &(&String, &String)| value.starts_with('/') && !Path::new(value).exists();
-    for (flag, value) in
-        values.iter().filter(is_missing).filter(|(flag, _)| !["audit-log-path", "kubeconfig"].contains(&flag.as_str()))
-    {
-        writeln!(next, "--{flag} names {value}, which is not in backups: put it there, or change the flag")?;
+    for (flag, joined) in values.iter().filter(|(flag, _)| !["audit-log-path", "kubeconfig"].contains(&flag.as_str())) {
+        let all = lists.get(flag).map_or(std::slice::from_ref(joined), Vec::as_slice);
+        for value in all.iter().filter(|value| value.starts_with('/') && !Path::new(value).exists()) {
+            writeln!(next, "--{flag} names {value}, which is not in backups: put it there, or change the flag")?;
+        }
     }
     if !left_out.is_empty() {
-        writeln!(next, "the rehearsal leaves out --{}", left_out.into_keys().collect::<Vec<_>>().join(", --"))?;
+        writeln!(next, "the rehearsal leaves out --{}", left_out.join(", --"))?;
     }
     Ok(next)
+}
+
+/// Takes out what would act on production. Returns those flags, with the value where only one goes.
+fn isolate(setup: &mut Setup) -> Vec<String> {
+    let left_out = rehearsal::isolate_flags(&mut setup.flags);
+    setup.files.retain(|flag, _| setup.flags.contains_key(flag));
+    setup.lists.retain(|flag, _| setup.flags.contains_key(flag));
+    left_out
+}
+
+/// The values of the flags that were repeated, with the files that they name written into `directory`.
+fn write_lists(setup: &Setup, directory: &Path, env: &Env) -> anyhow::Result<Lists> {
+    let server = Server::augment_args(clap::Command::new("server"));
+    let mut lists = Lists::new();
+    for (flag, joined) in setup.flags.iter().filter(|(_, joined)| joined.contains(',')) {
+        let Some(items) = setup.lists.get(flag) else {
+            // Up to 0.3.0 a backup had only the joined values.
+            if server.get_arguments().any(|known| known.get_long() == Some(flag) && is_repeated(known)) {
+                lists.insert(flag.clone(), joined.split(',').map(str::to_owned).collect());
+            }
+            continue;
+        };
+
+        for (number, FlagValue { value, file }) in items.iter().enumerate() {
+            let write = |content: &String| write_into(directory, &format!("{flag}.{number}"), content, env);
+            let copy = file.as_ref().map(write).transpose()?.map(|path| path.display().to_string());
+            lists.entry(flag.clone()).or_default().push(copy.unwrap_or_else(|| value.clone()));
+        }
+    }
+    Ok(lists)
 }
 
 /// The backups may come from a replica of a bucket that is lost.
@@ -263,14 +302,10 @@ fn place_member(values: &mut BTreeMap<String, String>, setup: &Setup, wanted: &b
     "server"
 }
 
-fn config(values: &BTreeMap<String, String>, old: &BTreeMap<String, String>) -> anyhow::Result<String> {
+fn config(values: &BTreeMap<String, String>, lists: &Lists, old: &BTreeMap<String, String>) -> anyhow::Result<String> {
     let mut text = "# The flags of the cluster that was backed up.\n".to_owned();
-    let server = Server::augment_args(clap::Command::new("server"));
     for (flag, value) in values {
-        // A backup joins the values of every flag by commas.
-        let is_list = server.get_arguments().any(|known| known.get_long() == Some(flag) && is_repeated(known));
-        let value =
-            if is_list && value.contains(',') { value.split(',').collect() } else { Value::from(value.as_str()) };
+        let value = lists.get(flag).map_or_else(|| Value::from(value.as_str()), |list| Value::from(list.as_slice()));
         writeln!(text, "{flag}: {value}")?;
     }
     text.push_str("\n# The member that took the snapshot had these. Set those that this machine needs.\n");
@@ -307,9 +342,23 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_flag_returns_as_a_list() {
-        let text = config(&map(&[("service-account-issuer", "a,b"), ("zone", "c,d")]), &map(&[])).unwrap();
-        assert!(text.contains("service-account-issuer: [\"a\",\"b\"]\nzone: \"c,d\"\n"), "{text}");
+    fn a_repeated_flag_returns_with_its_values_and_files() {
+        let home = tempfile::tempdir().unwrap();
+        let restored = |manifest: &str| {
+            let setup: Setup = serde_json::from_str(manifest).unwrap();
+            let lists = write_lists(&setup, home.path(), &Env::real()).unwrap();
+            let text = config(&setup.flags, &lists, &map(&[])).unwrap().replace(home.path().to_str().unwrap(), "DIR");
+            text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n")
+        };
+
+        let released = r#"{"flags": {"service-account-issuer": "a,b", "zone": "c,d"}}"#;
+        assert_eq!(restored(released), "service-account-issuer: [\"a\",\"b\"]\nzone: \"c,d\"\n");
+        assert_eq!(
+            restored(include_str!("../../../../backup/golden/setup-lists-1.json")),
+            "oidc-required-claim: [\"groups=a,b\",\"team=c\"]\n\
+             service-account-key-file: [\"DIR/service-account-key-file.0\",\"/keys/large\"]\n"
+        );
+        assert_eq!(std::fs::read_to_string(home.path().join("service-account-key-file.0")).unwrap(), "PEM");
     }
 
     #[test]

@@ -56,8 +56,9 @@ pub(crate) struct Continuous {
 #[derive(Debug, Clone)]
 pub(crate) struct Given {
     pub name: String,
-    /// A list is joined by commas.
-    pub value: String,
+    pub values: Vec<String>,
+    /// A comma does not separate its values.
+    pub is_repeated: bool,
     /// Such as `FILE`.
     pub value_name: String,
 }
