@@ -99,9 +99,12 @@ def total_loss() -> None:
     for path in ("old0", "old1", "old2", "pki"):
         shutil.rmtree(path)
 
-    for member in restore_three(url, "--force"):
+    new = restore_three(url, "--force")
+    for member in new:
         after = contents_of(member)
         assert after == before, f"{after} differs from {before}"
+    versions = {member.insist("GET", f"{SECRETS}/secret")["metadata"]["resourceVersion"] for member in new}
+    assert len(versions) == 1, f"members that were restored one after another differ: {versions}"
     print(f"ok: three restored members serve the same {len(before)} objects")
 
 
@@ -526,9 +529,9 @@ def copied() -> None:
 
 def versioning() -> None:
     """Delete markers hide nothing from a restore. Without the rights to versions it says so, and uploads go on."""
-    url = "s3://versioned/p"
-    bucket.as_owner("PUT", "versioned")
-    bucket.as_owner("PUT", "versioned?versioning=", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
+    url = "s3://marked/p"
+    bucket.as_owner("PUT", "marked")
+    bucket.as_owner("PUT", "marked?versioning=", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 
     def forbid(word: str) -> None:
         proxy.fault = lambda _method, path: (403, "AccessDenied") if word in path else None
@@ -558,7 +561,7 @@ def versioning() -> None:
 
     # More than a page of versions before the log's last object.
     log = [name for name in written() if name.endswith(".log")]
-    bucket.as_owner("PUT", f"{log[-2]}.foreign[1-1100]")
+    bucket.as_owner("PUT", f"{log[-2][:-4]}-foreign[1-1100]")
     for name in set(written()):
         bucket.as_owner("DELETE", name)
     assert not listed(url) and "behind delete markers" in said(*restore)

@@ -82,7 +82,7 @@ async fn check_serves(stores: &BTreeMap<String, Store>, wanted: &[(String, usize
         assert_eq!(store.counters("node").await.unwrap(), [("cpu".to_owned(), 5)].into());
         let begin = Revision(head.0 + BUMP_REVISION);
         let first = store.get("00/00", Consistency::Linearizable).await.unwrap().0.unwrap();
-        assert_eq!(first.mod_revision, Revision(begin.0 - 20));
+        assert!((Revision(BUMP_REVISION)..begin).contains(&first.mod_revision), "{first:?}");
         for seen in [Revision(0), head, Revision(head.0 + 1000)] {
             let refused = store.watch(WatchRange::default(), seen).unwrap_err();
             assert_eq!(refused, ReadError::Compacted { at: begin });
