@@ -1,14 +1,15 @@
-//! Backups in a folder of the data directory, within a share of its disk. Every function blocks its thread.
+//! Backups in folders. Those in the data directory stay within a share of its disk. Every function blocks its thread.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use nix::sys::statvfs::statvfs;
 use quorate_env::durable::{self, Access};
+use quorate_raft_store::backup::Segment;
 
 use crate::catalog::File;
 
@@ -85,6 +86,31 @@ pub(crate) fn list(folder: &Path) -> anyhow::Result<Vec<File>> {
     Ok(files)
 }
 
+/// As [`list`], for a directory that the operator has named. It is never created: where it is missing, so is the share that
+/// should be mounted there.
+pub(crate) fn list_given(directory: &Path) -> anyhow::Result<Vec<File>> {
+    expect_given(directory)?;
+    list(directory)
+}
+
+fn expect_given(directory: &Path) -> anyhow::Result<()> {
+    let name = directory.display();
+    let exists = directory.try_exists().with_context(|| name.to_string())?;
+    ensure!(exists, "directory {name} is missing: make it, or mount what should be there");
+    Ok(())
+}
+
+/// A folder in a directory that the operator has named.
+pub(crate) fn create_subfolder(folder: &Path) -> anyhow::Result<()> {
+    folder.parent().map(expect_given).transpose()?;
+    match fs::create_dir(folder) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+            Err(error).with_context(|| folder.display().to_string())
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
 pub(crate) fn create_folder(folder: &Path) -> anyhow::Result<()> {
     durable::create_dir_all(folder, Access::Private).with_context(|| folder.display().to_string())
 }
@@ -111,7 +137,30 @@ pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
 }
 
 pub(crate) fn segment(folder: &Path, first: u64) -> PathBuf {
-    folder.join(format!("{first:020}-0.log"))
+    Segment::new(folder, first, 0).path
+}
+
+/// A segment that is being written.
+pub(crate) struct OpenSegment {
+    file: fs::File,
+    path: PathBuf,
+    pub(crate) bytes: u64,
+}
+
+impl OpenSegment {
+    /// A file of that name is replaced: it holds nothing but what is about to be written again.
+    pub(crate) fn begin(path: PathBuf, start: &[u8]) -> anyhow::Result<Self> {
+        let mut segment = Self { file: create(&path)?, path, bytes: 0 };
+        segment.append(start, false).map(|()| segment)
+    }
+
+    pub(crate) fn append(&mut self, blocks: &[u8], must_sync: bool) -> anyhow::Result<()> {
+        self.bytes += blocks.len() as u64;
+        let written = self.file.write_all(blocks).and_then(|()| if must_sync { self.file.sync_data() } else { Ok(()) });
+
+        // Writes to a file that was removed succeed, and are lost.
+        written.and_then(|()| self.path.metadata().map(drop)).with_context(|| self.path.display().to_string())
+    }
 }
 
 /// The segments of a log, each with the index of its first entry, in order.

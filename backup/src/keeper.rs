@@ -1,8 +1,11 @@
 //! A running member's backups: in its data directory always, and in the bucket while it leads.
 
+mod archive;
 mod audit;
+mod directories;
 mod past;
 mod reporter;
+mod schedule;
 mod shipper;
 mod snapshots;
 mod status;
@@ -14,12 +17,15 @@ use std::time::Duration;
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope, blocking};
-use quorate_raft_store::backup::{self, LogMark};
+use quorate_raft_store::backup::{self, KeptKeys, LogMark};
 use quorate_raft_store::{Consistency, Store};
 use tokio::sync::watch;
 
+pub use self::archive::Archive;
+pub use self::directories::Directories;
 pub use self::past::Past;
-use self::shipper::{Shipped, Shipper};
+pub use self::schedule::Schedule;
+use self::shipper::{SeriesLog, Shipped};
 use self::snapshots::Snapshots;
 pub use self::status::Notice;
 use self::status::Status;
@@ -156,7 +162,10 @@ impl Backups {
                 biased;
                 _changed = targets.changed() => {}
                 () = async { drop(leadership.wait_for(|now| !now.is_self).await) } => {}
-                () = self.upload(target) => {}
+                () = self.upload(target.clone()) => {}
+            }
+            if let Some(target) = target {
+                self.store.report_kept_keys(&target.destination.bucket.url.to_string(), &KeptKeys::new());
             }
         }
     }
@@ -257,9 +266,10 @@ impl Keeper {
             let start = self.start(may_resume).await;
             let shipped = watch::Sender::new(Shipped::at(start.next, start.log_bytes));
             let mut snapshots = Snapshots::new(self, &start, shipped.subscribe());
+            let log = SeriesLog::new(self, &start.series, &shipped);
             let why = tokio::select! {
                 why = snapshots.run() => why,
-                never = Shipper::new(self, &start.series, &shipped).run() => match never {},
+                never = shipper::run(log, &self.backups.store, env, self.copy_every) => match never {},
                 never = Box::pin(self.beat(&start, &shipped)) => match never {},
             };
             tracing::warn!(destination = %self.place, "a new series of backups begins: {why}");
@@ -333,7 +343,7 @@ impl Keeper {
         let keys = self.keys().await?;
         let (manifest, is_current) = self.place.manifest(&latest, &keys).await?;
         let Some((end, log_bytes)) = self.log_end(&latest, &keys).await? else { return Ok(None) };
-        let own = self.backups.store.log_excerpt(end.index..end.index.saturating_add(1), &keys.writer).await?;
+        let own = self.backups.store.log_excerpt(end.index..end.index.saturating_add(1), Some(&keys.writer)).await?;
         let is_outdated = !is_current || !manifest.setup.is_like(&self.setup);
         let start = |_| Start { series: series.clone(), next: end.index + 1, log_bytes, is_outdated };
         Ok(own.filter(|own| own.last == end).map(start))

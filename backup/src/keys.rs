@@ -86,9 +86,18 @@ impl Keys {
 
     /// Whether the first key made this envelope.
     pub(crate) fn is_current(&self, envelope: &[u8]) -> bool {
-        let id = envelope.strip_prefix(FIRST_LINE).and_then(|rest| rest.first_chunk());
-        id == Some(&self.sealers[0].id().0.to_be_bytes())
+        key_of(envelope) == Some(self.sealers[0].id())
     }
+
+    /// All keys, the first one first.
+    pub fn sealers(&self) -> &[Arc<dyn Sealer>] {
+        &self.sealers
+    }
+}
+
+/// The key that an envelope names.
+pub(crate) fn key_of(envelope: &[u8]) -> Option<KeyId> {
+    envelope.strip_prefix(FIRST_LINE)?.first_chunk().map(|id| KeyId(u64::from_be_bytes(*id)))
 }
 
 /// The text of a file that only its owner may read, without a byte order mark.

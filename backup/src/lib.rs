@@ -9,11 +9,12 @@
 //! `keeper::snapshots` takes snapshots, has each restored by a `scratch` process, and prunes. A restore: [`Repository::prepare`]
 //! chooses a series and a snapshot, and checks how far the log reaches; the store's crate then replays it. A [`Query`] about
 //! earlier values of keys is answered by a scratch process too. `offsite` gives every member the cluster's bucket, and
-//! `retention` decides which snapshots stay.
+//! `retention` decides which snapshots stay. [`Directories`] sends the same snapshots and log to `--snapshot-dir` and
+//! `--archive-dir`, as files that need no series, and keeps the cluster's key for them.
 //!
 //! Invariants (`tests.rs`, and tests/backup for a real S3 server):
 //! - the log of a series is one history without a gap; after anything else a new series begins;
-//! - no file holds clear data, and whatever comes from a bucket is authenticated before it is used;
+//! - no file of a series holds clear data, and whatever comes from a bucket is authenticated before it is used;
 //! - a snapshot is removed only after a later one was verified (`catalog::expendable`);
 //! - a restore never silently stops short of what was asked for, and orders nothing by the storage's times;
 //! - the store waits for nothing here, and every failure is reported and tried again.
@@ -43,7 +44,7 @@ mod volumes;
 
 pub use bucket::{BucketSettings, BucketUrl};
 pub use catalog::Backup;
-pub use keeper::{Backups, Config, Notice, Past};
+pub use keeper::{Archive, Backups, Config, Directories, Notice, Past, Schedule};
 pub use keys::Keys;
 pub use last_cluster::last_cluster;
 pub use manifest::{FlagValue, Setup};

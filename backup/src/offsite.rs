@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use quorate_raft_store::{KeySource, SealKey, Store};
 use tokio::sync::watch;
 
 use crate::bucket::{Bucket, BucketSettings};
@@ -89,11 +90,12 @@ pub struct Offsite {
     target: watch::Sender<Option<Target>>,
     health: Arc<Mutex<Option<Health>>>,
     is_rehearsal: bool,
+    has_own: bool,
 }
 
 impl Offsite {
     pub(crate) fn new(config: &OffsiteConfig) -> Self {
-        Self { is_rehearsal: config.is_rehearsal, ..Self::default() }
+        Self { is_rehearsal: config.is_rehearsal, has_own: config.own.is_some(), ..Self::default() }
     }
 
     #[cfg(test)]
@@ -108,6 +110,17 @@ impl Offsite {
             return Ok(Some(target.destination.clone()));
         }
         self.health().and_then(|health| health.problem).map_or(Ok(None), |problem| Err(anyhow!(problem)))
+    }
+
+    /// The first one, if this member can use the bucket.
+    pub(crate) fn recovery_key(&self) -> Option<SealKey> {
+        let secret = *self.target.borrow().as_ref()?.destination.keys.secrets.first()?;
+        SealKey::lasting(&secret, Vec::new()).ok().map(|key| key.given_by(KeySource::RecoveryKey))
+    }
+
+    /// Whether the cluster has a bucket, even if this member has yet to open its settings.
+    pub(crate) async fn is_expected(&self, store: &Store) -> bool {
+        self.has_own || record::exists(store).await.unwrap_or(true)
     }
 
     /// A rehearsal only reads the bucket.

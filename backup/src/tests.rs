@@ -159,7 +159,7 @@ async fn restored(repository: &Repository, until: Until, keys: &Keys) -> String 
     found.into_iter().collect::<Vec<_>>().join(" ")
 }
 
-fn files(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
         Err(_file) => vec![path.to_owned()],

@@ -1,5 +1,7 @@
 //! A cluster's status, as data and as a report: the members as one of them sees them, and the nodes.
 
+mod copy_keys;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -39,6 +41,8 @@ pub struct Status {
     pub lasting_differences: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     backups: Vec<Backup>,
+    #[serde(default)]
+    copy_keys: copy_keys::CopyKeys,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     volume_backups: Option<Overview>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -233,6 +237,7 @@ pub fn render(status: &Status) -> String {
     if !seals.is_empty() {
         text = text + &seals + "\n";
     }
+    text.push_str(&status.copy_keys.render());
     if !status.backups.is_empty() {
         text = text + &status.backups.iter().map(backup).collect::<String>() + "\n";
     }
@@ -295,7 +300,7 @@ fn sealing(member: &Member) -> Option<String> {
     let state = if !member.alive {
         "last known state; keep all keys until it is back".to_owned()
     } else if sealing.complete {
-        "rewrite complete, other keys are no longer needed".to_owned()
+        "rewrite complete, its store needs no other key".to_owned()
     } else {
         format!("rewrite in progress, {} records so far; keep the other keys", sealing.resealed)
     };
@@ -434,6 +439,7 @@ mod tests {
             warnings: Vec::new(),
             lasting_differences: Vec::new(),
             backups: Vec::new(),
+            copy_keys: copy_keys::CopyKeys::default(),
             nearest_expiry: None,
             nodes: Some(vec![NodeLine { name: "node-1".to_owned(), zone: "z".to_owned(), ready: true }]),
             nodes_unknown: None,
@@ -510,7 +516,7 @@ mod tests {
                       b serves no requests because its state is corrupt: it is damaged: file 7; \
                       its log says how to repair it\n\n\
                       a: encrypted with key 01ab: rewrite in progress, 7 records so far; keep the other keys\n\
-                      b: encrypted with key 01ab: rewrite complete, other keys are no longer needed\n";
+                      b: encrypted with key 01ab: rewrite complete, its store needs no other key\n";
         assert!(text.ends_with(wanted), "{text}");
     }
 

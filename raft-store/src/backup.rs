@@ -1,20 +1,21 @@
 //! Backups: the state as a file, a log of all that came after it, and a store made of both.
 //!
 //! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore()`] (what is the same in the new
-//! store, and what must not be), `replay` (archived entries through the same apply code). While a store runs, its leader
-//! keeps the archive (`archiver`, `segment`) and takes snapshots by the clock (`schedule`). After a lost quorum, [`Survivor`] reads a
-//! stopped member's directory. [`import`] and [`export`] exchange keys with other stores. A caller that keeps backups
-//! itself takes [`Excerpt`]s of the log, restores by [`restore_span`], and compares [`StateDigest`]s.
+//! store, and what must not be), `replay` (archived entries, of `segment`, through the same apply code). After a lost quorum,
+//! [`Survivor`] reads a stopped member's directory. [`import`] and [`export`] exchange keys with other stores. The store
+//! schedules nothing: the caller that keeps backups takes [`Excerpt`]s of the log, restores by [`restore_span`], and compares
+//! [`StateDigest`]s.
 //!
 //! - A file is whole or refused: each message has its checksum, the whole has another, nothing appears under its name before
 //!   it has been read again.
 //! - A restored store is another cluster, later than all that anybody has seen of the old one: every revision has moved on (`bump`),
 //!   and what was before is compacted (`tests/it/backup.rs`).
-//! - Backups are ordered by the log, so a wrong clock removes none (`retention`) and misleads no restore (`moment`).
-//! - What fails here is logged, counted, reported to the other members and tried again; the store does not wait for it.
+//! - Backups are ordered by the log, so a wrong clock misleads no restore (`moment`).
+//! - A restore that sees a later state than it reaches fails, unless an earlier point was named (`later`).
+//! - What is encrypted at rest is encrypted in every copy, if the user holds a key (`copy_key`, `sealed`).
 
-mod archiver;
 mod bump;
+pub(crate) mod copy_key;
 pub(crate) mod digest;
 mod error;
 mod etcd_commands;
@@ -23,14 +24,12 @@ mod exchange;
 mod file;
 mod frame;
 mod landing;
-mod metrics;
+mod later;
 mod moment;
 mod replay;
 mod report;
 mod restore;
-mod retention;
 mod save;
-mod schedule;
 mod sealed;
 mod segment;
 mod successor;
@@ -39,36 +38,35 @@ mod tail;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use jiff::Timestamp;
 
-pub use archiver::Archive;
-pub(crate) use archiver::Archiver;
 pub(crate) use bump::raise_to;
 pub use bump::{BUMP_REVISION, Bump};
 pub use digest::StateDigest;
 pub use error::BackupError;
-pub use excerpt::{BackupKey, Excerpt, LogMark, Reach, reach, segment_start};
+pub use excerpt::{Excerpt, LogMark, Reach, reach, segment_start};
 pub use exchange::{Exported, Import, export, import};
 pub use landing::Landing;
-pub(crate) use metrics::Metrics;
+pub use later::mark_archived;
 pub use replay::{LogSpan, Observer, Replay, Until, Version};
-pub use report::BackupReport;
+pub use report::{BackupReport, CopyKeyStatus, KeptKeys};
 pub use restore::{Restore, Restored, restore, restore_span};
-pub(crate) use save::{Contents, Source};
+pub(crate) use save::{Contents, Encryption, Source};
 pub use save::{Snapshot, SnapshotPosition};
-pub use schedule::Schedule;
-pub(crate) use schedule::Scheduler;
-pub use sealed::FindKey;
+pub use sealed::{BackupKey, FindKey};
+pub use segment::{Segment, end as last_archived, list as segments};
 pub use survivor::Survivor;
 
 use crate::model::Revision;
+use crate::state::encryption::{self, KeyId};
 use file::{Next, Reader};
 
 /// The generated messages.
 pub(crate) mod proto {
-    #![expect(unreachable_pub, reason = "generated code")]
+    #![expect(unreachable_pub, clippy::trivially_copy_pass_by_ref, reason = "generated code")]
     tonic::include_proto!("quorate.backup.v1");
 }
 
@@ -87,14 +85,37 @@ pub struct Summary {
     pub taken_at: Timestamp,
     /// Only what clients of the etcd API see of a larger store.
     pub etcd_only: bool,
+    /// The keys that a restore needs; none if the file is clear.
+    pub encrypted_with: BTreeSet<KeyId>,
+}
+
+/// What the first blocks of a snapshot's file say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    pub cluster_id: String,
+    pub position: SnapshotPosition,
+    pub key: Option<KeyId>,
+}
+
+/// Unlike [`inspect`], it does not verify the file.
+pub fn head(path: &Path) -> Result<Head, BackupError> {
+    let mut file = Reader::open(path)?;
+    let key = match file.next()? {
+        Next::Sealed(block) => encryption::id_of(&block.body),
+        Next::Block(_) | Next::End(_) => None,
+    };
+    Ok(Head { position: SnapshotPosition::in_header(&file.header), cluster_id: file.header.cluster_id, key })
 }
 
 /// Read the whole file of a snapshot, and with that verify it.
 pub fn inspect(path: &Path) -> Result<Summary, BackupError> {
     let mut file = Reader::open(path)?;
+    let mut encrypted_with = BTreeSet::new();
     let keys = loop {
-        if let Next::End(end) = file.next()? {
-            break end.keys;
+        match file.next()? {
+            Next::Block(_) => {}
+            Next::Sealed(block) => encrypted_with.extend(encryption::id_of(&block.body)),
+            Next::End(end) => break end.keys,
         }
     };
     let header = &file.header;
@@ -107,12 +128,8 @@ pub fn inspect(path: &Path) -> Result<Summary, BackupError> {
         cluster_id: header.cluster_id.clone(),
         taken_at: time_of(header.taken_at_ms),
         etcd_only: header.etcd_only,
+        encrypted_with,
     })
-}
-
-/// Backups create no directory: where one is missing, so is the share that should be mounted there.
-fn check_directory(directory: &Path) -> Result<(), BackupError> {
-    std::fs::read_dir(directory).map(drop).map_err(BackupError::directory(directory))
 }
 
 /// Milliseconds since 1970 as a time.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorate_net::peer::PeerTls;
 
-use crate::backup::{Archive, Schedule};
 use crate::cluster::peer::link::Network;
 use crate::disk::{Disk, SimulatedDisk};
 use crate::error::OpenError;
@@ -54,9 +53,8 @@ pub struct Config {
     pub checkpoint_log_bytes: u64,
     /// Nothing is sealed by default.
     pub sealing: Sealing,
-    /// Keep all that is committed.
-    pub archive: Option<Archive>,
-    pub snapshots: Option<Schedule>,
+    /// The caller archives the log, so it is kept until [`crate::Store::report_archived`], up to a bound.
+    pub archives: bool,
 }
 
 /// A flush each so many log bytes: about 25,000 small transactions to replay after a crash.
@@ -90,8 +88,7 @@ impl Config {
             network: Network::Grpc,
             checkpoint_log_bytes: CHECKPOINT_LOG_BYTES,
             sealing: Sealing::default(),
-            archive: None,
-            snapshots: None,
+            archives: false,
         }
     }
 

@@ -106,7 +106,7 @@ pub use model::{
 };
 pub use raft::timers::Timers;
 pub use state::encryption::{
-    KeyId, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing,
+    KeyId, KeySource, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing,
 };
 pub use state::mvcc::scan::{Scan, Scanned, Visitor};
 pub use state::watch::{Batch, Facet, Watcher};

@@ -96,7 +96,6 @@ pub(crate) struct Parts {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) swept: watch::Sender<Swept>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) backups: backup::Metrics,
     pub(crate) lessor: Arc<Lessor>,
     room: Arc<Room>,
     lane: Lane,
@@ -262,7 +261,7 @@ impl Opening {
         let integrity = (points, fence);
         let consensus = (admission, elections);
         let made = Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity };
-        let parts = self.assemble(made, log.clone(), record);
+        let parts = self.assemble(made, log, record);
         parts.start(listening, &self.disks);
         let formed = parts.form(self.config.joins || number.is_some()).await;
         if !matches!(formed, Ok(Formed::Belongs)) {
@@ -278,9 +277,6 @@ impl Opening {
         parts.keep_up(&self);
         if may_be_old {
             parts.flush_after_rise();
-        }
-        if let Some(archive) = self.config.archive.clone() {
-            parts.archive(archive, log);
         }
         Ok(Some(parts))
     }
@@ -509,7 +505,6 @@ impl Opening {
             routes,
             admission,
             elections,
-            backups: backup::Metrics::register(&metrics.registry()),
             metrics,
             room,
             lane: self.disks.lane.clone(),

@@ -13,7 +13,7 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_env::{Env, Scope};
 use tokio::sync::watch;
 
-use crate::backup::{Contents, Scheduler, Snapshot, Source};
+use crate::backup::{Contents, Encryption, Snapshot, Source};
 use crate::cluster::membership::MemberError;
 use crate::cluster::peer::proto::change_member_request::Change;
 use crate::cluster::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
@@ -46,19 +46,7 @@ impl Store {
     pub fn open(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, Result<Self, OpenError>> {
         Box::pin(async move {
             // Boxed: callers would carry its 20 kB on their stacks.
-            let store = Self(Arc::new(Box::pin(open::open(config, env, scope)).await?));
-            if let Some(schedule) = store.0.config.snapshots.clone() {
-                let Parts { leader, machine, backups, members, .. } = &*store.0;
-                let source = store.clone();
-                let begin = move || -> BoxFuture<'static, _> {
-                    let source = source.clone();
-                    Box::pin(async move { source.snapshot().await })
-                };
-                let scheduler = Scheduler::new(schedule, leader.clone(), machine.clone(), Box::new(begin));
-                let take = scheduler.run_as_leader(members.clone(), backups.clone());
-                store.0.scope.spawn_until_cancelled("snapshots", take);
-            }
-            Ok(store)
+            Ok(Self(Arc::new(Box::pin(open::open(config, env, scope)).await?)))
         })
     }
 
@@ -147,7 +135,10 @@ impl Store {
             disk: parts.reader.disk(),
             // Until a restarted member is confirmed, its state may lack writes that it served before: they are in its log.
             log: (!*self.confirmed().borrow()).then(|| parts.log.clone()),
-            seals: parts.sealed.as_ref().map(|disks| disks.seals.clone()),
+            encryption: Encryption::OfCluster(
+                parts.sealed.as_ref().map(|disks| disks.seals.clone()),
+                parts.random.clone(),
+            ),
             is_simulated: matches!(parts.config.disk, Disk::Simulated(_)),
             taken_at_ms: parts.proposer.wall_ms(),
             clock: parts.clock.clone(),

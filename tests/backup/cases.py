@@ -360,7 +360,7 @@ def joined_leader() -> None:
 
     said("snapshot", "save", "saved", "--kubeconfig=kc")
     assert bucket.SECRET.encode() not in Path("saved").read_bytes()
-    said("snapshot", "restore", "saved", "--name=c", "--data-dir=copy")
+    said("snapshot", "restore", "saved", "--name=c", "--data-dir=copy", KEY)
     Member(6500, "server", "--name=c", "--data-dir=copy", "--pki-dir=m0/pki").ready().await_problem("has no bucket")
 
     first.kill()

@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_api::config_file;
-use quorate_raft_store::SealKey;
+use quorate_raft_store::{KeySource, SealKey};
 use serde::Deserialize;
 
 use super::kms::Service;
@@ -141,7 +141,7 @@ fn with_keys(keys: &[WrittenKey], lengths: &[usize]) -> anyhow::Result<Provider>
     let keys = keys.iter().map(|WrittenKey { name, secret }| {
         let secret = STANDARD.decode(secret.trim()).ok().filter(|secret| lengths.contains(&secret.len()));
         let secret = secret.with_context(|| format!("key {name}: expected {lengths:?} random bytes in base64"))?;
-        Ok(SealKey::lasting(&secret, Vec::new())?)
+        Ok(SealKey::lasting(&secret, Vec::new())?.given_by(KeySource::Configuration))
     });
     keys.collect::<anyhow::Result<_>>().map(Provider::Keys)
 }

@@ -166,7 +166,6 @@ impl Keyring {
 
     /// The data key that a backup carries.
     pub async fn key_of_backup(&self, wrapped: &[u8]) -> anyhow::Result<Arc<dyn Sealer>> {
-        ensure!(!wrapped.is_empty(), "put that key back into the file of {CONFIG_FLAG}");
         let record = Record::decode(wrapped)?;
         let found = config::services(&self.groups).into_iter().find(|(service, _)| service.name == record.provider);
         let (service, _) = found.with_context(|| format!("{CONFIG_FLAG} lacks kms provider {}", record.provider))?;

@@ -18,4 +18,4 @@ mod reload;
 mod settings;
 
 pub use keyring::Keyring;
-pub use settings::{CONFIG_FLAG, Settings};
+pub use settings::{CONFIG_FLAG, GENERATED, Settings};

@@ -6,10 +6,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use quorate_apiserver_storage::Home;
 use quorate_env::Env;
-use quorate_raft_store::{SealKey, Sealing};
+use quorate_raft_store::{KeySource, SealKey, Sealing};
 
 pub(crate) const FLAG: &str = "--seal-key-file";
 pub const CONFIG_FLAG: &str = "--encryption-provider-config";
+/// The line above a key that was generated for a joining member. It dies with that machine, so no snapshot may need it.
+pub const GENERATED: &str = "# The next line was generated for this member. Put a key of your own above this line.";
+/// Where such a member gets its file, in its data directory. Earlier releases did not mark the key.
+const HANDED_OVER: &str = "settings/seal-key-file";
 
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
@@ -60,14 +64,16 @@ pub(crate) fn read(called: &str, path: &Path) -> anyhow::Result<Vec<SealKey>> {
     let place = path.display();
     let text = std::fs::read_to_string(path).with_context(|| format!("{called} {place}"))?;
     check_private(path).with_context(|| format!("{called} {place}"))?;
-    let lines = quorate_api::config_file::without_bom(&text)
-        .lines()
-        .map(str::trim)
-        .enumerate()
-        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let keys = lines.map(|(number, line)| {
-        SealKey::parse(line).with_context(|| format!("{called} {place}: line {} is not a valid key", number + 1))
-    });
+    let lines: Vec<&str> = quorate_api::config_file::without_bom(&text).lines().map(str::trim).collect();
+    let is_users_file = called == FLAG && !path.ends_with(HANDED_OVER);
+
+    let keys =
+        lines.iter().enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(|(at, line)| {
+            let key = SealKey::parse(line)
+                .with_context(|| format!("{called} {place}: line {} is not a valid key", at + 1))?;
+            let is_users = is_users_file && lines[..at].last() != Some(&GENERATED);
+            Ok(if is_users { key.given_by(KeySource::KeyFile) } else { key })
+        });
     let keys: Vec<SealKey> = keys.collect::<anyhow::Result<_>>()?;
     if keys.is_empty() {
         let first = format!("; for a new cluster, make one with `head -c 32 /dev/urandom | base64 > {place}`");
@@ -107,6 +113,21 @@ mod tests {
         }
         assert!(load("#\n", 0o600).unwrap_err().ends_with("make one with `head -c 32 /dev/urandom | base64 > /keys`"));
         assert!(Settings::default().key_file_only(vec!["a".into()]).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_generated_key_is_not_one_that_the_user_holds() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("settings")).unwrap();
+        let source = |called, name: &str, text: &str| {
+            let path = directory.path().join(name);
+            quorate_apiserver_pki::write_private(&path, text.as_bytes(), &Env::real()).unwrap();
+            quorate_raft_store::Sealer::source(&read(called, &path).unwrap()[0])
+        };
+
+        assert_eq!(source(FLAG, "keys", &format!("{KEY}\n{GENERATED}\n{KEY}")), Some(KeySource::KeyFile));
+        assert_eq!(source(FLAG, "keys", &format!("{GENERATED}\n{KEY}")), None);
+        assert_eq!([source(FLAG, HANDED_OVER, KEY), source("the member's own keys", "seal.keys", KEY)], [None, None]);
     }
 
     #[test]

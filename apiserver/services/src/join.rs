@@ -217,6 +217,7 @@ pub fn store_answer(store: &Store) -> Value {
         })
     });
     answer["backups"] = backups.collect();
+    answer["copyKeys"] = copy_keys(store);
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     for (place, member) in status.members.iter().enumerate() {
         answer["members"][place]["problem"] = json!(problems.get(&member.id));
@@ -231,6 +232,18 @@ pub fn store_answer(store: &Store) -> Value {
         });
     }
     answer
+}
+
+/// The key of new snapshots, and those that the kept copies need.
+fn copy_keys(store: &Store) -> Value {
+    let current =
+        store.copy_key_status().map(|key| json!({"key": key.id.to_string(), "flag": key.flag, "member": key.member}));
+    let kept = store.kept_keys().into_iter().map(|(destination, kept)| {
+        let keys: Vec<String> = kept.iter().flatten().map(ToString::to_string).collect();
+        json!({"destination": destination, "keys": keys, "hasClear": kept.contains(&None)})
+    });
+
+    json!({"current": current, "kept": kept.collect::<Vec<_>>()})
 }
 
 /// The members and the leader as one member sees them.

@@ -1,13 +1,15 @@
 //! Takes the snapshots of a series, verifies them by trial restores, and prunes what a verified one has replaced.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use bytes::{Bytes, BytesMut};
 use quorate_env::clock::Instant;
 use quorate_env::{Backoff, blocking};
-use quorate_raft_store::Consistency;
-use quorate_raft_store::backup::{Landing, Snapshot, SnapshotPosition};
+use quorate_raft_store::backup::{Landing, Snapshot, SnapshotPosition, Summary};
+use quorate_raft_store::{Consistency, KeyId};
 use tokio::sync::watch;
 
 use super::shipper::Shipped;
@@ -16,6 +18,7 @@ use crate::Damaged;
 use crate::bucket::{Bucket, PART_BYTES};
 use crate::catalog::{self, Backup, MANIFEST, PRUNED, SNAPSHOT, Series, VERIFIED};
 use crate::directory::{self, Usage};
+use crate::keys;
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::retention::Keep;
@@ -56,6 +59,9 @@ pub(super) struct Snapshots<'a> {
     has_verified: bool,
     must_prune: bool,
     must_audit: bool,
+    /// The key of each manifest in a bucket, by its name.
+    manifest_keys: BTreeMap<String, Option<KeyId>>,
+    must_survey: bool,
 }
 
 impl<'a> Snapshots<'a> {
@@ -78,6 +84,8 @@ impl<'a> Snapshots<'a> {
             has_verified: false,
             must_prune: true,
             must_audit: false,
+            manifest_keys: BTreeMap::new(),
+            must_survey: true,
         }
     }
 
@@ -134,7 +142,32 @@ impl<'a> Snapshots<'a> {
             let audited = Box::pin(audit::run(self.keeper, self.series)).await;
             self.keeper.status.lock().audit_problem = audited.err().map(|error| format!("{error:#}"));
         }
+        if self.must_survey && matches!(self.keeper.place, Place::Bucket(_)) {
+            self.survey_keys().await.context("cannot find out which keys the backups need")?;
+        }
         pruned.map(|()| self.keeper.status.lock().prune_problem = None)
+    }
+
+    /// Reports the recovery keys that the bucket's backups need, those of earlier clusters included. The log adds none: a
+    /// new key causes a snapshot.
+    async fn survey_keys(&mut self) -> anyhow::Result<()> {
+        let place = &self.keeper.place;
+        let mut found = BTreeMap::new();
+        for series in place.series().await? {
+            for backup in place.complete(&series).await? {
+                let name = backup.file(MANIFEST);
+                let key = match self.manifest_keys.get(&name) {
+                    Some(known) => *known,
+                    None => keys::key_of(&place.get(&name).await?),
+                };
+                found.insert(name, key);
+            }
+        }
+
+        let kept = found.values().flatten().copied().map(Some).collect();
+        self.keeper.backups.store.report_kept_keys(&place.to_string(), &kept);
+        (self.manifest_keys, self.must_survey) = (found, false);
+        Ok(())
     }
 
     /// Reads the series, which an administrator may have removed.
@@ -200,6 +233,7 @@ impl<'a> Snapshots<'a> {
         };
         tracing::debug!(destination = %self.keeper.place, revision = %taken.position.revision, "a backup was taken");
         self.retry.reset();
+        self.must_survey = true;
         // A snapshot that is taken before the last one was verified does not put off the verification.
         if self.latest.as_ref().is_none_or(|latest| latest.verified_at.is_some()) {
             self.verify_due = self.now() + self.look_every * LOOKS_TO_SETTLE;
@@ -230,7 +264,12 @@ impl<'a> Snapshots<'a> {
         let position = SnapshotPosition::of(&first).context("the snapshot has no header")?;
         let name = self.series.file(position, SNAPSHOT);
         let (bytes, sha256) = match place {
-            Place::Directory(root) => self.write(root.join(name), first, snapshot).await?,
+            Place::Directory(root) => {
+                let folder = root.join(self.series.snapshots());
+                blocking(move || directory::create_folder(&folder)).await?;
+                let summary = land(root.join(name), Some(first), snapshot, Some(self.keeper)).await?;
+                (summary.bytes, summary.hash)
+            }
             Place::Bucket(bucket) => upload(bucket, &name, first, snapshot).await?,
         };
         let manifest = serde_json::to_vec(&Manifest { sha256, bytes, setup: self.keeper.setup.clone() })?;
@@ -238,31 +277,6 @@ impl<'a> Snapshots<'a> {
         place.put(&name, keys.seal(&name, &manifest)?).await?;
         let listed = place.complete(self.series).await?.into_iter().find(|backup| backup.position == position);
         listed.filter(|backup| backup.bytes == bytes).context("the destination does not list what was written to it")
-    }
-
-    async fn write(
-        &self,
-        path: std::path::PathBuf,
-        first: Bytes,
-        mut snapshot: Snapshot,
-    ) -> anyhow::Result<(u64, String)> {
-        let mut landing = blocking(move || {
-            path.parent().map(directory::create_folder).transpose()?;
-            anyhow::Ok(Landing::begin(&path)?)
-        })
-        .await?;
-        let (mut next, mut unmeasured) = (Some(first), 0);
-        while let Some(piece) = next {
-            unmeasured += piece.len();
-            if unmeasured >= PART_BYTES {
-                self.keeper.expect_room(PART_BYTES as u64).await?;
-                unmeasured = 0;
-            }
-            landing = blocking(move || landing.write(&piece).map(|()| landing)).await?;
-            next = snapshot.next().await?;
-        }
-        let summary = blocking(move || landing.finish()).await?;
-        Ok((summary.bytes, summary.hash))
     }
 
     /// Fails only if the backup is damaged.
@@ -401,7 +415,7 @@ impl<'a> Snapshots<'a> {
         all.retain(|backup| !spared.contains(&backup.series));
         series.retain(|series| !spared.contains(series));
         self.expire(&series, &all).await?;
-        self.must_prune = false;
+        (self.must_prune, self.must_survey) = (false, true);
         Ok(())
     }
 
@@ -438,6 +452,27 @@ impl<'a> Snapshots<'a> {
 
 fn oldest_index(backups: &[Backup], series: &Series) -> Option<u64> {
     backups.iter().find(|backup| backup.series == *series).map(|backup| backup.position.index)
+}
+
+/// Writes a snapshot, whose `first` piece may have been taken, to a file. It stays within the disk budget of `keeper`.
+pub(super) async fn land(
+    path: PathBuf,
+    mut first: Option<Bytes>,
+    mut snapshot: Snapshot,
+    keeper: Option<&Keeper>,
+) -> anyhow::Result<Summary> {
+    let mut landing = blocking(move || Landing::begin(&path)).await?;
+    let mut unmeasured = 0;
+
+    while let Some(piece) = if first.is_some() { first.take() } else { snapshot.next().await? } {
+        unmeasured += piece.len();
+        if let Some(keeper) = keeper.filter(|_| unmeasured >= PART_BYTES) {
+            keeper.expect_room(PART_BYTES as u64).await?;
+            unmeasured = 0;
+        }
+        landing = blocking(move || landing.write(&piece).map(|()| landing)).await?;
+    }
+    Ok(blocking(move || landing.finish()).await?)
 }
 
 /// Returns the snapshot's size and checksum, which is its last piece.

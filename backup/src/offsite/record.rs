@@ -94,6 +94,11 @@ pub(crate) async fn has_newer_key(store: &Store, keys: &Keys) -> anyhow::Result<
     Ok(foreign.is_some_and(|record| store.status().cluster_id == Some(record.cluster)))
 }
 
+/// Whether this cluster has published a bucket.
+pub(super) async fn exists(store: &Store) -> anyhow::Result<bool> {
+    Ok(Record::load(store).await?.0.is_some_and(|record| store.status().cluster_id == Some(record.cluster)))
+}
+
 /// This member's wrapping keys.
 pub(super) struct Wrapping(Vec<Keys>);
 

@@ -57,6 +57,9 @@ pub struct ScenarioFlags {
     /// Run on a copy of the cluster in this file of `quorate snapshot save`, with simulated nodes.
     #[arg(long, value_name = "FILE", conflicts_with = "kubeconfig")]
     from_snapshot: Option<PathBuf>,
+    /// The recovery keys that decrypt that snapshot, if its cluster has a bucket.
+    #[arg(long, value_name = "FILE", requires = "from_snapshot")]
+    recovery_key_file: Option<PathBuf>,
     /// Keep the logs and data directories.
     #[arg(long, conflicts_with = "kubeconfig")]
     keep: bool,
@@ -138,7 +141,8 @@ impl ScenarioFlags {
         }
         let binary = self.binary.clone().map_or_else(quorate_binary, Ok)?;
         let upgrade_to = self.upgrade_to.as_deref().map(program).transpose()?;
-        let programs = Programs { binary: program(&binary)?, upgrade_to, archives, snapshot };
+        let recovery_key_file = self.recovery_key_file.as_deref().map(std::path::absolute).transpose()?;
+        let programs = Programs { binary: program(&binary)?, upgrade_to, archives, snapshot, recovery_key_file };
         if let Some(file) = &programs.snapshot {
             let status = Command::new(&programs.binary).args(["snapshot", "status"]).arg(file).output()?;
             ensure!(status.status.success(), "--from-snapshot: {}", String::from_utf8_lossy(&status.stderr).trim());

@@ -44,6 +44,8 @@ pub(crate) struct Programs {
     pub(crate) archives: Vec<PathBuf>,
     /// What the members start from. Nodes are simulated then.
     pub(crate) snapshot: Option<PathBuf>,
+    /// Decrypts the snapshot.
+    pub(crate) recovery_key_file: Option<PathBuf>,
 }
 
 pub(crate) struct Testbed {

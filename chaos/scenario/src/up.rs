@@ -102,7 +102,7 @@ impl UpFlags {
         running::register(&lab.dir)?;
 
         let runtime = Runtime::new()?;
-        let programs = Programs { binary, upgrade_to: None, archives, snapshot: None };
+        let programs = Programs { binary, upgrade_to: None, archives, snapshot: None, recovery_key_file: None };
         let testbed = Testbed::new(lab, scenario, topology, programs)?;
         let apis = testbed.start(&scenario.namespace_names(), runtime.handle())?;
         manifests::deploy(&manifests, &apis[0], scenario.namespace(), scenario.settle_timeout)?;

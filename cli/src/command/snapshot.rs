@@ -2,28 +2,27 @@
 
 mod clusters;
 mod from_backups;
+mod key_files;
 mod list;
 mod source;
 
-use std::cell::RefCell;
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use futures::AsyncReadExt;
 use quorate_api::quorate::routes::SNAPSHOT_PATH;
-use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
 use quorate_backup::Activity;
 use quorate_env::Env;
 use quorate_operations::migration::{etcd_snapshot, export, import};
 use quorate_operations::rehearsal::{self, Rehearsal};
+use quorate_raft_store::Disk;
 use quorate_raft_store::backup::{self, Bump, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::{AuthenticateRequest, SnapshotRequest};
-use quorate_raft_store::{Disk, KeyId, Sealing};
 use tonic::metadata::MetadataValue;
 
+use self::key_files::KeyFiles;
 use crate::command;
 use crate::flags::backup::{FromEtcd, Restore, Save, Snapshot, Target};
 use crate::flags::commands::{Client, Output};
@@ -41,7 +40,8 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
                 None => command::block_on(save(flags))?,
             };
             let Summary { revision, keys, bytes, .. } = summary;
-            command::print(&format!("{}: revision {revision}, {keys} keys, {bytes} bytes\n", flags.file.display()))?;
+            let (file, key) = (flags.file.display(), key_note(&summary));
+            command::print(&format!("{file}: revision {revision}, {keys} keys, {bytes} bytes{key}\n"))?;
         }
         Snapshot::Status { file, output } => {
             let summary = backup::inspect(file)?;
@@ -55,12 +55,15 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
         Snapshot::Export(flags) => {
             // The keyring of an export keeps its files here.
             let scratch = flags.file.with_added_extension(format!("keys-{}", std::process::id()));
-            let config = flags.encryption_provider_config.as_deref();
-            config.map(|_| default_paths::create_private_dir(&scratch)).transpose()?;
-            let exported = with_keys(config, &scratch, |find, _sealing| {
-                export::run(&flags.file, Box::pin(flags.etcd.channel()), find)
-            });
-            config.map(|_| std::fs::remove_dir_all(&scratch)).transpose()?;
+            let files = KeyFiles {
+                configuration: flags.encryption_provider_config.as_deref(),
+                seal: flags.seal_key_file.as_deref(),
+                recovery: flags.recovery_key_file.as_deref(),
+            };
+            files.configuration.map(|_| default_paths::create_private_dir(&scratch)).transpose()?;
+            let exported = files
+                .open(&scratch, false, |find, _sealing| export::run(&flags.file, Box::pin(flags.etcd.channel()), find));
+            files.configuration.map(|_| std::fs::remove_dir_all(&scratch)).transpose()?;
             command::print(&exported?)?;
         }
     }
@@ -130,8 +133,18 @@ fn said(status: tonic::Status) -> anyhow::Error {
     anyhow::anyhow!(status.message().to_owned())
 }
 
+fn key_ids(summary: &Summary) -> Vec<String> {
+    summary.encrypted_with.iter().map(ToString::to_string).collect()
+}
+
+/// The end of a line about a saved snapshot.
+pub(super) fn key_note(summary: &Summary) -> String {
+    let ids = key_ids(summary);
+    if ids.is_empty() { String::new() } else { format!(", encrypted with key {}", ids.join(", ")) }
+}
+
 fn table(summary: &Summary) -> String {
-    let Summary { revision, keys, bytes, hash, version, cluster_id, taken_at, etcd_only: _ } = summary;
+    let Summary { revision, keys, bytes, hash, version, cluster_id, taken_at, .. } = summary;
     let mut text = String::new();
     let short = |digits: &str| digits.chars().take(SHOWN_DIGITS).collect::<String>();
     let row = [
@@ -142,17 +155,22 @@ fn table(summary: &Summary) -> String {
         version.clone(),
         short(cluster_id),
         taken_at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+        if summary.encrypted_with.is_empty() { "none".to_owned() } else { key_ids(summary).join(",") },
     ];
-    command::table(&mut text, ["HASH", "REVISION", "KEYS", "BYTES", "VERSION", "CLUSTER", "TIME"], vec![row]);
+    command::table(
+        &mut text,
+        ["HASH", "REVISION", "KEYS", "BYTES", "VERSION", "CLUSTER", "TIME", "ENCRYPTION-KEY"],
+        vec![row],
+    );
     text
 }
 
 /// The members that etcdutl has, by its names.
 fn json(summary: &Summary) -> serde_json::Value {
-    let Summary { revision, keys, bytes, hash, version, cluster_id, taken_at, etcd_only } = summary;
+    let Summary { revision, keys, bytes, hash, version, cluster_id, taken_at, etcd_only, .. } = summary;
     serde_json::json!({
         "hash": hash, "revision": revision.0, "totalKey": keys, "totalSize": bytes, "version": version,
-        "clusterID": cluster_id, "time": taken_at.to_string(), "etcdOnly": etcd_only,
+        "clusterID": cluster_id, "time": taken_at.to_string(), "etcdOnly": etcd_only, "encryptionKeys": key_ids(summary),
     })
 }
 
@@ -186,6 +204,13 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         replay: flags.replay(),
     };
     if !is_backups && etcd_snapshot::is_one(&flags.file) {
+        let given = [
+            ("--seal-key-file", flags.seal_key_file.is_some()),
+            ("--recovery-key-file", flags.recovery_key_file.is_some()),
+        ];
+        if let Some(flag) = crate::flags::first_given(given) {
+            bail!("{flag} is for Quorate's own backups, and {} is a snapshot of etcd", flags.file.display());
+        }
         return import::run(&wanted, &import_options(flags), &Env::real());
     }
     let FromEtcd { target, skip_hash_check, drop_auth, skip_unconvertible } = flags.from_etcd;
@@ -206,7 +231,14 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         let watch = async { Activity::of_archive(archive.clone(), &Env::real().clock).await?.expect_none().await };
         command::block_on(watch).with_context(|| archive.display().to_string())?;
     }
-    let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {
+    let files = KeyFiles {
+        configuration: flags.encryption_provider_config.as_deref(),
+        seal: flags.seal_key_file.as_deref(),
+        recovery: flags.recovery_key_file.as_deref(),
+    };
+    // Only a cluster with an API server has a recovery key, and `quorate store` refuses a directory with a generated one.
+    let needs_own_key = files.recovery.is_some() && !backup::inspect(&flags.file)?.etcd_only;
+    let made = files.open(&data_dir, needs_own_key, |find, sealing| {
         Ok(backup::restore(&wanted, find, sealing, &Env::real().random)?)
     })?;
     Ok(restored(&data_dir, &name, &made) + pki_hint(&data_dir))
@@ -248,29 +280,6 @@ fn restored(data_dir: &Path, name: &str, made: &backup::Restored) -> String {
     )
 }
 
-fn with_keys<T>(
-    config: Option<&Path>,
-    data_dir: &Path,
-    work: impl FnOnce(backup::FindKey<'_>, &Sealing) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let env = Env::real();
-    let settings = Settings { provider_config: config.map(Path::to_owned), ..Settings::default() };
-    let open = || command::block_on(Keyring::open(settings, data_dir, &env));
-    let keyring = config.is_some().then(open).transpose()?;
-    let sealing = keyring.as_ref().map(|keyring| keyring.sealing.clone()).unwrap_or_default();
-    let known = RefCell::new(sealing.sealers().cloned().collect::<Vec<_>>());
-    let find = |id: KeyId, wrapped: &[u8]| {
-        if let Some(key) = known.borrow().iter().find(|key| key.id() == id) {
-            return Ok(Arc::clone(key));
-        }
-        let keyring = keyring.as_ref().ok_or_else(|| format!("give the old cluster's {CONFIG_FLAG}"))?;
-        let key = command::block_on(keyring.key_of_backup(wrapped)).map_err(|error| format!("{error:#}"))?;
-        known.borrow_mut().push(Arc::clone(&key));
-        Ok(key)
-    };
-    work(&find, &sealing)
-}
-
 /// Who may do what is in the store, who is who is not.
 fn pki_hint(data_dir: &Path) -> &'static str {
     if data_dir.join("pki").is_dir() {
@@ -296,9 +305,10 @@ mod tests {
             cluster_id: "fedcba9876543210".repeat(2),
             taken_at: "2026-01-02T03:04:05.678Z".parse().unwrap(),
             etcd_only: false,
+            encrypted_with: [quorate_raft_store::KeyId(10)].into(),
         };
-        let shown = "HASH           REVISION   KEYS   BYTES   VERSION   CLUSTER        TIME\n\
-                     0123456789ab   41         7      1056    0.1.0     fedcba987654   2026-01-02T03:04:05Z\n";
+        let shown = "HASH           REVISION   KEYS   BYTES   VERSION   CLUSTER        TIME                   ENCRYPTION-KEY\n\
+                     0123456789ab   41         7      1056    0.1.0     fedcba987654   2026-01-02T03:04:05Z   000000000000000a\n";
         assert_eq!(table(&summary), shown);
         assert_eq!(json(&summary)["totalKey"], 7);
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use quorate_apiserver::founding;
 use quorate_apiserver_encryption::Keyring;
 use quorate_apiserver_storage::Storage;
+use quorate_backup::Offsite;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::etcd::Etcd;
 use quorate_raft_store::{Consistency, Store};
@@ -70,6 +71,7 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
             running.stop(store).await;
             return Err(meant_for_a_server(&data_dir));
         }
+        flags.backup.config()?.start(&store, Offsite::default(), &running.env, &running.serving.part("copies"))?;
         open.send_replace(Some(store.clone()));
         let etcd = Etcd::new(store.clone(), options, running.env.random.clone(), running.etcd.clone());
         let process = Some(prometheus::default_registry());

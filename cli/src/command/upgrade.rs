@@ -92,8 +92,8 @@ impl Frontend for Terminal {
                 ensure!(is_resumed, "--snapshot: {name} exists, and no upgrade is under way; name another file");
                 self.say(&format!("an upgrade is under way, so the snapshot {name} is kept"));
             } else {
-                command::snapshot::save_to(&file, client).await?;
-                self.say(&format!("snapshot saved to {name}"));
+                let summary = command::snapshot::save_to(&file, client).await?;
+                self.say(&format!("snapshot saved to {name}{}", command::snapshot::key_note(&summary)));
             }
             Ok(())
         })

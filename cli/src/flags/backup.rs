@@ -10,9 +10,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
+use quorate_backup::{Archive, Schedule};
 use quorate_operations::rehearsal::Rehearsal;
 use quorate_raft_store::Revision;
-use quorate_raft_store::backup::{Archive, Replay, Schedule, Until};
+use quorate_raft_store::backup::{Replay, Until};
 use quorate_raft_store_server::Url;
 
 use self::continuous::{Continuous, S3};
@@ -32,7 +33,7 @@ pub(crate) struct Backup {
     pub rehearsal: Option<Rehearsal>,
 }
 
-/// Backups that the store itself writes into the operator's directories; the member that leads does it for all.
+/// Backups in the operator's directories; the member that leads does it for all.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Directories {
     /// Take a snapshot of the store into this directory, which must exist, every --snapshot-interval.
@@ -54,7 +55,11 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
-    pub(crate) fn archive(&self) -> anyhow::Result<Option<Archive>> {
+    pub(crate) fn config(&self) -> anyhow::Result<quorate_backup::Directories> {
+        Ok(quorate_backup::Directories { snapshots: self.schedule()?, archive: self.archive()? })
+    }
+
+    fn archive(&self) -> anyhow::Result<Option<Archive>> {
         let Some(directory) = &self.archive_dir else { return Ok(None) };
         Ok(Some(Archive { directory: absolute("--archive-dir", directory)?, retention: self.archive_retention }))
     }
@@ -116,6 +121,12 @@ pub(crate) struct Export {
     /// The EncryptionConfiguration that decrypts the snapshot.
     #[arg(long, value_name = "FILE")]
     pub encryption_provider_config: Option<PathBuf>,
+    /// The file of keys that decrypts the snapshot.
+    #[arg(long, value_name = "FILE")]
+    pub seal_key_file: Option<PathBuf>,
+    /// The recovery keys that decrypt the snapshot.
+    #[arg(long, value_name = "FILE")]
+    pub recovery_key_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -207,10 +218,10 @@ pub(crate) struct Restore {
     /// The EncryptionConfiguration that decrypts the backup, and that the member will be started with.
     #[arg(long, value_name = "FILE")]
     pub encryption_provider_config: Option<PathBuf>,
-    /// With backups: the --seal-key-file that decrypts those in a directory, and that the member will be started with.
+    /// The file of keys that decrypts the backup, and that the member will be started with.
     #[arg(long, value_name = "FILE")]
     pub seal_key_file: Option<PathBuf>,
-    /// The keys that decrypt backups in a bucket.
+    /// The keys that decrypt backups in a bucket, and snapshots of a cluster that has one.
     #[arg(long, value_name = "FILE")]
     pub recovery_key_file: Option<PathBuf>,
     /// With backups of several clusters: the beginning of the wanted one's id [default: the one that wrote last, if it was restored from the others].
@@ -295,13 +306,8 @@ impl Restore {
         if self.archive.is_none() && self.until() != Until::End {
             bail!("--to-time and --to-revision need a log: pass --archive, or restore from a data directory or a URL");
         }
-        let given = [
-            ("--seal-key-file", self.seal_key_file.is_some()),
-            ("--recovery-key-file", self.recovery_key_file.is_some()),
-            ("--cluster", self.cluster.is_some()),
-        ];
-        if let Some(flag) = flags::first_given(given) {
-            bail!("{flag} is for backups in a directory or under a URL, and {} is neither", self.file.display());
+        if self.cluster.is_some() {
+            bail!("--cluster is for backups in a directory or under a URL, and {} is neither", self.file.display());
         }
         self.s3.expect_unused("an s3:// URL")
     }

@@ -10,6 +10,7 @@ use quorate_raft_store::Sealing;
 pub(crate) struct SealFlags {
     /// Encrypt at rest with the first key of this file: one key per line, 32 random bytes in base64. Keep old keys
     /// below it until `quorate status` or the metric store_resealing shows that re-encryption is complete.
+    /// Snapshots and the log archive are encrypted too, so keep a copy off the machines.
     #[arg(long, value_name = "FILE")]
     pub seal_key_file: Option<PathBuf>,
     /// Turn encryption at rest off, and decrypt what was encrypted with --seal-key-file or the member's own keys.

@@ -253,8 +253,7 @@ impl Store {
             replace_dead_after: self.replace_dead_after,
             peer_tls,
             sealing: self.seal.sealing(self.seal_prefixes.iter().map(|prefix| stored_key(prefix)).collect())?,
-            archive: self.backup.archive()?,
-            snapshots: self.backup.schedule()?,
+            archives: self.backup.config()?.archive.is_some(),
             ..config
         })
     }

@@ -243,6 +243,7 @@ impl ControlPlane {
         };
 
         let (backups, notices) = backups::start(backups, &store, metrics, env, &api);
+        flags.backup.directories.config()?.start(&store, backups.offsite(), env, &api.part("copies"))?;
         let hub = flags.hub.then(|| HubRoutes::new(&store, &pki, env));
         let volume_backups = (!flags.hub).then(|| VolumeBackups::new(backups.offsite(), &membership.data_dir));
         let mount = hub.as_ref().map(|hub| hub.mount(&pki)).or_else(|| Some(volume_backups.as_ref()?.mount(&pki)));
@@ -605,8 +606,7 @@ pub(crate) fn store_config(
         timers: Timers { compact_every: COMPACT_EVERY, ..membership.timers.clone() },
         peer_tls: peer_tls.transpose()?,
         sealing: keyring.sealing.clone(),
-        archive: flags.backup.directories.archive()?,
-        snapshots: flags.backup.directories.schedule()?,
+        archives: flags.backup.directories.config()?.archive.is_some(),
         ..StoreConfig::single(&membership.name, membership.data_dir.join("store"))
     })
 }

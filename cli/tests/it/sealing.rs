@@ -133,6 +133,44 @@ async fn a_clear_directory_is_sealed_unasked_and_its_key_changes_without_a_resta
 }
 
 #[tokio::test]
+async fn copies_are_encrypted_with_the_users_key_and_name_it() {
+    let place = Place::new();
+    place.write("key", KEY);
+    place.write("wrong", &KEY.replace("AAEC", "BBEC"));
+    for directory in ["log", "scheduled"] {
+        std::fs::create_dir(place.at(directory)).unwrap();
+    }
+    let flags = " --seal-key-file key --archive-dir log --snapshot-dir scheduled --snapshot-interval 1s";
+    let running = place.start(flags, &[READY, "a snapshot was taken"]);
+    place.keep("s").await;
+
+    let saved = said(place.run("snapshot save saved --kubeconfig data/kubeconfig"));
+    let id = saved.trim().split_once(", encrypted with key ").expect(&saved).1;
+    assert!(said(place.run("snapshot status saved")).trim().ends_with(id));
+    let status = said(place.run("status --kubeconfig data/kubeconfig"));
+    assert!(status.contains(&format!("encrypted with key {id}, from the --seal-key-file of member x")), "{status}");
+    assert!(status.contains(&format!("scheduled need key {id}\n")), "{status}");
+    drop(running);
+    assert!(said(place.run("snapshot save offline --data-dir data --seal-key-file key")).trim().ends_with(id));
+
+    let restore = "snapshot restore offline --name x --data-dir new";
+    for keys in ["", " --seal-key-file wrong"] {
+        let refused = refusal(place.run(&format!("{restore}{keys}")));
+        assert!(
+            refused.starts_with(&format!("offline is encrypted with key {id}: pass the --seal-key-file")),
+            "{refused}"
+        );
+    }
+    said(place.run(&format!("{restore} --seal-key-file key")));
+    assert!(!is_readable(place.0.path()), "in the member, its snapshots, its archive or the restored member");
+
+    std::fs::remove_dir_all(place.at("data")).unwrap();
+    std::fs::rename(place.at("new"), place.at("data")).unwrap();
+    let _running = place.start(" --seal-key-file key", &[READY]);
+    place.expect("s").await;
+}
+
+#[tokio::test]
 async fn a_configuration_is_followed_unless_it_is_broken() {
     let place = Place::new();
     let keyed = format!("{{aescbc: {{keys: [{{name: k, secret: {KEY}}}]}}}}");

@@ -56,7 +56,8 @@ impl Handover {
             let mut key = [0; 32];
             random.fill(&mut key);
 
-            let (path, line) = (place(flag)?, STANDARD.encode(key) + "\n");
+            let (path, line) =
+                (place(flag)?, format!("{}\n{}\n", quorate_apiserver_encryption::GENERATED, STANDARD.encode(key)));
             durable::write(Path::new(&path), line.as_bytes(), Access::Private).with_context(|| path.clone())?;
             flags.insert(flag.clone(), path.into());
         }

@@ -128,5 +128,6 @@ fn a_new_member_writes_into_its_own_data_directory_and_has_its_own_key() {
 
     let (flags, _data_dir) = join(&machine.settings(Kind::OwnKeys, &machine.write("keys", "the old member's key")));
     let key = std::fs::read_to_string(flags["file"].as_str().unwrap()).unwrap();
+    let key = key.strip_prefix(quorate_apiserver_encryption::GENERATED).unwrap();
     assert!(quorate_raft_store::SealKey::parse(key.trim()).is_ok(), "{key}");
 }

@@ -27,8 +27,6 @@ pub enum BackupError {
     Damaged { path: PathBuf, detail: String },
     #[error("{path} is encrypted with key {key}: {why}")]
     Sealed { path: PathBuf, key: KeyId, why: String },
-    #[error("directory {path} is missing: make it, or mount what should be there")]
-    Missing { path: PathBuf },
     #[error("{path}")]
     Io { path: PathBuf, source: io::Error },
     #[error("data directory {path} holds a store already: name another one, or move this one away")]
@@ -41,13 +39,17 @@ pub enum BackupError {
     NotArchived { path: PathBuf, cluster: String, others: String },
     #[error(
         "archive {path} has a gap: entry {from} of the log is missing, the next one is {to}; restore a snapshot that was \
-         taken after the gap, or up to before it"
+         taken after the gap"
     )]
     Gap { path: PathBuf, from: u64, to: u64 },
     #[error("the snapshot was taken after {wanted}, at {taken}: use an earlier one")]
     Later { wanted: String, taken: String },
     #[error("the archived log ends at {reached}, before {wanted}")]
     Earlier { wanted: String, reached: String },
+    #[error(
+        "the log ends at revision {reached}, but {later}; or pass --to-revision {reached} to give up the later writes"
+    )]
+    Unreachable { reached: Revision, later: String },
     #[error(transparent)]
     Directory(#[from] OpenError),
     #[error("the state cannot be written to {path}")]
@@ -57,14 +59,6 @@ pub enum BackupError {
 impl BackupError {
     pub(super) fn io(path: &Path) -> impl Fn(io::Error) -> Self + '_ {
         |source| Self::Io { path: path.to_owned(), source }
-    }
-
-    /// The same of a directory that an operator has named.
-    pub(super) fn directory(path: &Path) -> impl Fn(io::Error) -> Self + '_ {
-        |source| match source.kind() {
-            io::ErrorKind::NotFound => Self::Missing { path: path.to_owned() },
-            _ => Self::Io { path: path.to_owned(), source },
-        }
     }
 
     pub(super) fn disk(path: &Path) -> impl Fn(DiskError) -> Self + '_ {
@@ -82,12 +76,6 @@ impl BackupError {
             Broken::Io(source) => Self::Io { path, source },
         }
     }
-}
-
-/// An error and its causes in one line.
-pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 /// A revision as a point in a store's history.

@@ -1,31 +1,15 @@
-//! The log and snapshots for a caller that keeps them itself, in the formats of the archive and under a key of its own.
+//! The log for the caller that keeps backups, in the format of the archive.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
-use quorate_env::Random;
 use ring::digest::{Context, SHA256};
 
-use super::proto::{ArchivedEntry, SegmentHeader};
-use super::{BackupError, FindKey, archiver, replay, segment, time_of};
+use super::proto::{ArchivedEntry, LogPosition, SegmentHeader};
+use super::{BackupError, BackupKey, FindKey, replay, segment, time_of};
 use crate::disk::DiskError;
-use crate::raft::Entry;
-use crate::state::encryption::{SealKey, SealRule, Sealer, Sealing, Seals};
-
-/// Encrypts snapshots and excerpts of the log, whatever the store's own keys are. Clones share one sequence of nonces.
-#[derive(Clone, Debug)]
-pub struct BackupKey(pub(crate) Arc<Seals>);
-
-impl BackupKey {
-    /// The key is made by [`SealKey::lasting`]; another one is refused, because it would leave backups clear.
-    pub fn new(key: SealKey, random: &Random) -> Option<Self> {
-        key.for_backups()?;
-        let rules = vec![SealRule { prefix: Vec::new(), sealer: Some(Arc::new(key)) }];
-        Some(Self(Arc::new(Seals::new(Sealing { rules, retired: Vec::new() }, random))))
-    }
-}
+use crate::raft::{Entry, Payload};
 
 /// Identifies an entry. A store whose directory was put back reuses indexes, and then the checksum differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,15 +43,25 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    pub(crate) fn of(entries: Vec<Entry>, key: &BackupKey) -> Result<Option<Self>, DiskError> {
-        let entries: Vec<ArchivedEntry> = entries.into_iter().map(archiver::archived).collect();
+    pub(crate) fn of(entries: Vec<Entry>, key: Option<&BackupKey>) -> Result<Option<Self>, DiskError> {
+        let entries: Vec<ArchivedEntry> = entries.into_iter().map(archived).collect();
         let Some(last) = entries.last().map(LogMark::of) else { return Ok(None) };
         let at = replay::last_time(&entries)?.map(time_of);
-        Ok(Some(Self { bytes: segment::block(entries, Some(&key.0))?.freeze(), last, at }))
+        Ok(Some(Self { bytes: segment::block(entries, key)?.freeze(), last, at }))
     }
 }
 
-/// The first bytes of a segment. Its file is named `FIRST-0.log`, by the index of its first entry.
+fn archived(entry: Entry) -> ArchivedEntry {
+    let id = entry.log_id;
+    let body = match entry.payload {
+        Payload::Normal(body) => Some(body.0),
+        Payload::Blank | Payload::Membership(_) => None,
+    };
+    let position = LogPosition { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index };
+    ArchivedEntry { position: Some(position), body }
+}
+
+/// The first bytes of a segment, whose file [`Segment::new`](super::Segment::new) names.
 pub fn segment_start(cluster_id: &str, now: Timestamp) -> Bytes {
     let begun_at_ms = u64::try_from(now.as_millisecond()).unwrap_or_default();
     BytesMut::freeze(segment::start(SegmentHeader { cluster_id: cluster_id.to_owned(), begun_at_ms }))

@@ -12,9 +12,8 @@ use super::error::BackupError;
 use super::frame::{self, Broken};
 use super::proto::snapshot_part::Part;
 use super::proto::{Record, SealedBlock, SnapshotBlock, SnapshotEnd, SnapshotHeader, SnapshotPart};
-use super::sealed::{self, FindKey};
+use super::sealed::{BackupKey, FindKey, Opener};
 use crate::disk::{DiskError, Family};
-use crate::state::encryption::Seals;
 
 const KIND: &str = "snapshot";
 const FORMAT: u32 = 1;
@@ -42,11 +41,11 @@ impl Writer {
         &mut self,
         family: Family,
         records: Vec<Record>,
-        seals: Option<&Seals>,
+        key: Option<&BackupKey>,
     ) -> Result<Bytes, DiskError> {
         let block = SnapshotBlock { family: family.name().to_owned(), records };
         let mut out = BytesMut::new();
-        let part = sealed::close(seals, &block)?.map_or(Part::Block(block), Part::Sealed);
+        let part = key.map(|key| key.close(&block)).transpose()?.map_or(Part::Block(block), Part::Sealed);
         frame::put(&mut out, &SnapshotPart { part: Some(part) });
         Ok(self.note(out))
     }
@@ -82,6 +81,7 @@ pub(super) fn header_in(mut start: &[u8]) -> Option<SnapshotHeader> {
 pub(super) struct Reader {
     path: PathBuf,
     input: Hashing,
+    opener: Opener,
     pub(super) checksum: [u8; CHECKSUM_BYTES],
     pub(super) bytes: u64,
     pub(super) header: SnapshotHeader,
@@ -130,7 +130,9 @@ impl Reader {
         let mut input = Hashing { content: BufReader::with_capacity(1 << 20, file).take(content), hash: Sha256::new() };
         frame::take_line(&mut input, KIND, FORMAT)?;
         match part(&mut input)? {
-            Part::Header(header) => Ok(Self { path: path.to_owned(), input, checksum, bytes, header }),
+            Part::Header(header) => {
+                Ok(Self { path: path.to_owned(), input, opener: Opener::default(), checksum, bytes, header })
+            }
             Part::Block(_) | Part::Sealed(_) | Part::End(_) => Err(Broken::Damaged("it has no header".to_owned())),
         }
     }
@@ -143,7 +145,7 @@ impl Reader {
     pub(super) fn records(&mut self, find: FindKey<'_>) -> Result<Option<(Family, Vec<Record>)>, BackupError> {
         let SnapshotBlock { family, records } = match self.next()? {
             Next::Block(block) => block,
-            Next::Sealed(block) => sealed::open(&block, find, &self.path)?,
+            Next::Sealed(block) => self.opener.open(&block, find, &self.path)?,
             Next::End(_) => return Ok(None),
         };
         let unknown = || broken_at(&self.path, Broken::Damaged(format!("records of a family {family:?}")));

@@ -76,13 +76,22 @@ pub(super) fn take<M: Message + Default>(input: &mut impl Read) -> Result<Option
         return Err(Broken::Damaged(format!("a message of {length} bytes")));
     }
     let mut body = vec![0; length];
-    if fill(input, &mut body)? < length {
-        return Err(Broken::CutOff);
+    let filled = fill(input, &mut body)?;
+    if filled < length {
+        // Otherwise a damaged length would hide all that follows, as if the file ended here.
+        let is_torn = own_length(&body[..filled]).is_none_or(|own| own == length);
+        return Err(if is_torn { Broken::CutOff } else { Broken::Damaged("a message has a wrong length".to_owned()) });
     }
     if crc32c::crc32c(&body) != u32::from_be_bytes(checksum) {
         return Err(Broken::Damaged("a message fails its checksum".to_owned()));
     }
     M::decode(bytes::Bytes::from(body)).map(Some).map_err(|error| Broken::Damaged(error.to_string()))
+}
+
+/// The length of a message by its first bytes. Each has one field: a tag of one byte, a length, and the content.
+fn own_length(start: &[u8]) -> Option<usize> {
+    let content = prost::decode_length_delimiter(start.get(1..)?).ok()?;
+    Some(content.saturating_add(1 + prost::length_delimiter_len(content)))
 }
 
 /// Read until `buffer` is full or the input ends; returns how much came.
@@ -106,7 +115,7 @@ mod tests {
 
     #[test]
     fn every_damage_is_told() {
-        let record = Record { key: "key".into(), value: "value".into() };
+        let record = Record { value: "value".into(), ..Record::default() };
         let mut file = BytesMut::new();
         put(&mut file, &record);
         assert_eq!(take::<Record>(&mut &file[..]).unwrap().unwrap(), record);
@@ -117,7 +126,7 @@ mod tests {
         for at in 0..file.len() {
             let mut damaged = file.to_vec();
             damaged[at] ^= 0x10;
-            assert!(take::<Record>(&mut &damaged[..]).is_err(), "byte {at}");
+            assert!(matches!(take::<Record>(&mut &damaged[..]), Err(Broken::Damaged(_))), "byte {at}");
         }
     }
 

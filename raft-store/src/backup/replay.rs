@@ -1,6 +1,6 @@
 //! The archived log, applied behind a snapshot by the code that applied it first.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use super::error::{BackupError, at_revision};
 use super::moment::Search;
 use super::proto::{ArchivedEntry, SnapshotHeader};
-use super::{FindKey, segment, time_of};
+use super::{FindKey, later, segment, time_of};
 use crate::background::compaction;
 use crate::disk::{DiskError, Family, StateDisk};
 use crate::model::{Change, Numbering, Revision};
@@ -25,7 +25,7 @@ const MS_PER_SECOND: u64 = 1000;
 /// What to apply behind a snapshot.
 #[derive(Clone, Debug)]
 pub struct Replay {
-    /// As [`Archive`](super::Archive) names it.
+    /// The archive, with a folder for each cluster.
     pub directory: PathBuf,
     pub until: Until,
 }
@@ -65,13 +65,48 @@ pub struct Version {
 pub type Observer<'a> = &'a mut dyn FnMut(Version);
 
 impl Replay {
-    pub(super) fn span(&self, header: &SnapshotHeader) -> Result<LogSpan, BackupError> {
+    /// As [`run`], for the state of `snapshot`. It fails if it stops short of a state that it sees, and was asked for.
+    pub(super) fn run(
+        &self,
+        snapshot: &Path,
+        header: &SnapshotHeader,
+        state: &dyn StateDisk,
+        find: FindKey<'_>,
+    ) -> Result<(), BackupError> {
         let folder = self.directory.join(&header.cluster_id);
         if header.cluster_id.is_empty() || !folder.is_dir() {
             return Err(not_archived(self, header));
         }
-        Ok(LogSpan { folder, through: u64::MAX, until: self.until })
+        let sightings = later::sightings(snapshot, header, &folder);
+        let span = LogSpan { folder, through: u64::MAX, until: self.until };
+        let outcome = run(&span, header, state, find, None);
+        let is_broken = |error: &BackupError| {
+            matches!(error, BackupError::Gap { .. } | BackupError::Damaged { .. } | BackupError::Foreign { .. })
+        };
+        if matches!(self.until, Until::Time(_)) && outcome.as_ref().is_err_and(is_broken) {
+            // The search for a time applies nothing, and the refusal is to name the revision that works.
+            drop(run(&LogSpan { until: Until::End, ..span.clone() }, header, state, find, None));
+        }
+
+        let disk = BackupError::disk(&span.folder);
+        let index = machine::load_applied(state).map_err(&disk)?.log_id.map_or(0, |id| id.index);
+        let reached = Revision(engine::load(state).map_err(&disk)?.scalars.revision);
+        match outcome {
+            Ok(Stop::AtTarget) => Ok(()),
+            Ok(Stop::AtEnd) => match sightings.into_iter().find(|later| later.is_missed(index, reached, self.until)) {
+                Some(later) => Err(BackupError::Unreachable { reached, later: later.description }),
+                None => Ok(()),
+            },
+            Err(error) if is_broken(&error) => Err(BackupError::Unreachable { reached, later: error.to_string() }),
+            Err(error) => Err(error),
+        }
     }
+}
+
+/// Where a replay has stopped.
+pub(super) enum Stop {
+    AtTarget,
+    AtEnd,
 }
 
 /// Bring a state that was just loaded from a snapshot further.
@@ -81,7 +116,7 @@ pub(super) fn run(
     state: &dyn StateDisk,
     find: FindKey<'_>,
     observer: Option<Observer<'_>>,
-) -> Result<(), BackupError> {
+) -> Result<Stop, BackupError> {
     let disk = BackupError::disk(&span.folder);
     let applied = machine::load_applied(state).map_err(&disk)?;
     let (machine, next) = (engine::load(state).map_err(&disk)?, applied.log_id.map_or(0, |id| id.index + 1));
@@ -97,12 +132,20 @@ pub(super) fn run(
     let mut replaying = Replaying { machine, applied, state, until: span.until, entries_left, observer, second };
     replaying.check_begin()?;
     let mut log = segment::Log::open(&span.folder, next)?.through(span.through);
-    while let Some(entries) = log.next(find)? {
+    loop {
+        let entries = match log.next(find) {
+            Ok(Some(entries)) => entries,
+            Ok(None) => return replaying.check_end().map(|()| Stop::AtEnd),
+            // What lies behind the wanted revision need not be whole.
+            Err(_broken) if span.until == Until::Revision(Revision(replaying.machine.scalars.revision)) => {
+                return Ok(Stop::AtTarget);
+            }
+            Err(error) => return Err(error),
+        };
         if replaying.take(entries).map_err(&disk)? {
-            return Ok(());
+            return Ok(Stop::AtTarget);
         }
     }
-    replaying.check_end()
 }
 
 /// How many of the entries from the index `next` on were written up to a time.

@@ -1,8 +1,24 @@
 //! How members tell each other about their backups.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 
 use crate::cluster::peer::proto;
+use crate::state::encryption::KeyId;
+
+/// The keys that the copies in a destination need. None stands for copies that are not encrypted.
+pub type KeptKeys = BTreeSet<Option<KeyId>>;
+
+/// The key that new snapshots and the archive are encrypted for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyKeyStatus {
+    pub id: KeyId,
+    /// The flag that gave it.
+    pub flag: String,
+    /// The member that has the flag; none if it is gone.
+    pub member: Option<String>,
+}
 
 /// What a member reports about one destination of its backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

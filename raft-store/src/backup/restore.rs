@@ -87,7 +87,7 @@ pub fn restore(
             }
             Some(replay) => {
                 load(restore, &mut file, state, None, find)?;
-                replay::run(&replay.span(&file.header)?, &file.header, state, find, None)?;
+                replay.run(&restore.snapshot, &file.header, state, find)?;
                 shift_keys(state, bump).map_err(BackupError::disk(&restore.data_dir))?;
             }
         }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use quorate_env::{Clock, Scope, blocking};
+use quorate_env::{Clock, Random, Scope, blocking};
 use tokio::sync::mpsc;
 
 use super::file::Writer;
 use super::proto::{LogPosition, Record, SnapshotHeader};
-use super::tail;
+use super::{BackupKey, copy_key, tail};
 use crate::disk::log::LogDisk;
 use crate::disk::{Cursor, DiskError, Family, StateDisk, View};
 use crate::error::ReadError;
@@ -82,9 +82,12 @@ pub struct SnapshotPosition {
 impl SnapshotPosition {
     /// Read from the first piece of a [`Snapshot`].
     pub fn of(first_piece: &[u8]) -> Option<Self> {
-        let header = super::file::header_in(first_piece)?;
+        super::file::header_in(first_piece).as_ref().map(Self::in_header)
+    }
+
+    pub(super) fn in_header(header: &SnapshotHeader) -> Self {
         let index = header.applied.map_or(0, |position| position.index);
-        Some(Self { index, revision: Revision(header.revision), taken_at: super::time_of(header.taken_at_ms) })
+        Self { index, revision: Revision(header.revision), taken_at: super::time_of(header.taken_at_ms) }
     }
 }
 
@@ -101,12 +104,19 @@ pub(super) struct Piece {
     is_last: bool,
 }
 
+/// What a snapshot is encrypted with.
+pub(crate) enum Encryption {
+    /// As `copy_key` chooses for a member with these keys.
+    OfCluster(Option<Arc<Seals>>, Random),
+    Under(BackupKey),
+}
+
 /// The parts of a running store that a snapshot is read from.
 pub(crate) struct Source {
     pub(crate) disk: Arc<dyn StateDisk>,
     /// With it, the snapshot includes the entries that the state has not applied.
     pub(crate) log: Option<Arc<dyn LogDisk>>,
-    pub(crate) seals: Option<Arc<Seals>>,
+    pub(crate) encryption: Encryption,
     pub(crate) is_simulated: bool,
     pub(crate) taken_at_ms: u64,
     pub(crate) clock: Clock,
@@ -114,10 +124,10 @@ pub(crate) struct Source {
 
 impl Snapshot {
     pub(crate) fn begin(source: Source, contents: Contents, scope: &Scope) -> Result<Self, ReadError> {
-        let Source { disk, log, seals, is_simulated, taken_at_ms, clock } = source;
+        let Source { disk, log, encryption, is_simulated, taken_at_ms, clock } = source;
         if is_simulated {
             let mut held = VecDeque::new();
-            write((&*disk, log.as_deref()), seals.as_deref(), contents, taken_at_ms, &mut |piece| {
+            write((&*disk, log.as_deref()), &encryption, contents, taken_at_ms, &mut |piece| {
                 held.push_back(piece);
                 true
             })?;
@@ -136,7 +146,7 @@ impl Snapshot {
                 })
             };
             if let Err(error) =
-                write((&*disk, log.as_deref()), seals.as_deref(), contents, taken_at_ms, &mut |piece| send(Ok(piece)))
+                write((&*disk, log.as_deref()), &encryption, contents, taken_at_ms, &mut |piece| send(Ok(piece)))
             {
                 tracing::debug!(%error, "a snapshot was not finished");
                 send(Err(error));
@@ -174,7 +184,7 @@ type Sink<'a> = &'a mut dyn FnMut(Piece) -> bool;
 /// With a log, the snapshot includes its entries that the state has not applied.
 pub(super) fn write(
     (disk, log): (&dyn StateDisk, Option<&dyn LogDisk>),
-    seals: Option<&Seals>,
+    encryption: &Encryption,
     contents: Contents,
     taken_at_ms: u64,
     send: Sink<'_>,
@@ -184,6 +194,10 @@ pub(super) fn write(
         let view: &dyn View = match &ahead {
             Some(ahead) => ahead,
             None => view,
+        };
+        let key = match encryption {
+            Encryption::OfCluster(seals, random) => copy_key::choose(view, seals.as_deref(), random)?,
+            Encryption::Under(key) => Some(key.clone()),
         };
         let (mut file, begun) = Writer::begin(header(view, contents, taken_at_ms)?);
         send_all(begun, send)?;
@@ -198,7 +212,7 @@ pub(super) fn write(
                 if family == Family::Current {
                     keys += records.len() as u64;
                 }
-                send_all(file.block(family, records, seals)?, send)?;
+                send_all(file.block(family, records, key.as_ref())?, send)?;
             }
         }
         let (rest, checksum) = file.end(keys);

@@ -6,31 +6,53 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io::{BufReader, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{BufReader, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
+use jiff::Timestamp;
 
 use super::error::BackupError;
 use super::frame::{self, Broken};
 use super::proto::segment_part::Part;
 use super::proto::{ArchivedEntry, SealedBlock, SegmentBlock, SegmentHeader, SegmentPart};
-use super::sealed::{self, FindKey};
+use super::sealed::{BackupKey, FindKey, Opener};
 use crate::disk::DiskError;
-use crate::state::encryption::Seals;
+use crate::state::encryption::{self, KeyId};
 
 const KIND: &str = "archive";
 const FORMAT: u32 = 1;
 const SUFFIX: &str = ".log";
-/// There are secrets in the log.
-const PRIVATE: u32 = 0o600;
 
+/// The file of a segment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Segment {
-    first: u64,
+pub struct Segment {
+    /// The index of its first entry.
+    pub first: u64,
     term: u64,
-    path: PathBuf,
+    pub path: PathBuf,
+}
+
+impl Segment {
+    /// The term is 0 in a folder that has only one writer.
+    pub fn new(folder: &Path, first: u64, term: u64) -> Self {
+        let name = if term == 0 { format!("{first:020}-0{SUFFIX}") } else { format!("{first:020}-{term:010}{SUFFIX}") };
+        Self { first, term, path: folder.join(name) }
+    }
+
+    /// By its header; none if that cannot be read.
+    pub fn begun_at(&self) -> Option<Timestamp> {
+        Reader::open(&self.path).ok().map(|(_reader, header)| super::time_of(header.begun_at_ms))
+    }
+
+    /// The key of each block that can be read; none for a clear one.
+    pub fn keys(&self) -> impl Iterator<Item = Option<KeyId>> + use<> {
+        let mut reader = Reader::open(&self.path).ok();
+        std::iter::from_fn(move || match reader.as_mut()?.0.next().ok()?? {
+            Block::Clear(_) => Some(None),
+            Block::Sealed(block) => Some(encryption::id_of(&block.body)),
+        })
+    }
 }
 
 fn parse(path: PathBuf) -> Option<Segment> {
@@ -39,7 +61,7 @@ fn parse(path: PathBuf) -> Option<Segment> {
 }
 
 /// In the order in which they are read; none where there is no folder.
-fn list(folder: &Path) -> Result<Vec<Segment>, BackupError> {
+pub fn list(folder: &Path) -> Result<Vec<Segment>, BackupError> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(BackupError::io(folder))?,
@@ -65,15 +87,17 @@ enum Block {
 struct Reader {
     input: BufReader<File>,
     path: PathBuf,
+    /// A later segment replaces it, so damage in it loses nothing.
+    is_spare: bool,
 }
 
 impl Reader {
     fn open(path: &Path) -> Result<(Self, SegmentHeader), Broken> {
-        let mut input = BufReader::with_capacity(1 << 20, File::open(path)?);
+        let mut input = BufReader::with_capacity(64 << 10, File::open(path)?);
         frame::take_line(&mut input, KIND, FORMAT)?;
         match frame::take(&mut input)? {
             Some(SegmentPart { part: Some(Part::Header(header)) }) => {
-                Ok((Self { input, path: path.to_owned() }, header))
+                Ok((Self { input, path: path.to_owned(), is_spare: false }, header))
             }
             Some(_) => Err(Broken::Damaged("it has no header".to_owned())),
             None => Err(Broken::CutOff),
@@ -98,7 +122,10 @@ fn broken_at(path: &Path, broken: Broken) -> BackupError {
 pub(super) struct Log {
     folder: PathBuf,
     segments: VecDeque<Segment>,
+    /// A segment that was passed over. Its leader may have written on after the next one began.
+    overlapping: Option<Segment>,
     reader: Option<Reader>,
+    opener: Opener,
     next: u64,
     through: u64,
 }
@@ -108,7 +135,9 @@ impl Log {
         Ok(Self {
             folder: folder.to_owned(),
             segments: list(folder)?.into(),
+            overlapping: None,
             reader: None,
+            opener: Opener::default(),
             next: first,
             through: u64::MAX,
         })
@@ -135,7 +164,7 @@ impl Log {
                         Block::Clear(entries) => entries,
                         // Its key may be gone, and is not needed.
                         Block::Sealed(block) if block.last_index < self.next => continue,
-                        Block::Sealed(block) => sealed::open::<SegmentBlock>(&block, find, &reader.path)?.entries,
+                        Block::Sealed(block) => self.opener.open::<SegmentBlock>(&block, find, &reader.path)?.entries,
                     };
                     entries.retain(|entry| (self.next..=self.through).contains(&index(entry)));
                     if let (Some(first), Some(last)) = (entries.first().map(index), entries.last().map(index)) {
@@ -146,7 +175,7 @@ impl Log {
                 }
                 Ok(None) | Err(Broken::CutOff) => self.reader = None,
                 // What comes after the damage may be in the next segment.
-                Err(Broken::Damaged(_)) if is_continued => self.reader = None,
+                Err(Broken::Damaged(_)) if is_continued || reader.is_spare => self.reader = None,
                 Err(broken) => return Err(broken_at(&reader.path, broken)),
             }
         }
@@ -168,7 +197,12 @@ impl Log {
     fn open_next(&mut self) -> Result<bool, BackupError> {
         while let Some(segment) = self.segments.pop_front() {
             if self.is_continued() {
+                self.overlapping = Some(segment).filter(|segment| segment.term > 0);
                 continue;
+            }
+            if segment.first > self.next && self.open_overlapping() {
+                self.segments.push_front(segment);
+                return Ok(true);
             }
             self.check(segment.first)?;
             match Reader::open(&segment.path) {
@@ -181,12 +215,18 @@ impl Log {
                 Err(broken) => return Err(broken_at(&segment.path, broken)),
             }
         }
-        Ok(false)
+        Ok(self.open_overlapping())
+    }
+
+    fn open_overlapping(&mut self) -> bool {
+        let opened = self.overlapping.take().and_then(|segment| Reader::open(&segment.path).ok());
+        self.reader = opened.map(|(reader, _header)| Reader { is_spare: true, ..reader });
+        self.reader.is_some()
     }
 }
 
 /// Behind which entry the next leader goes on; `None` for an empty archive.
-pub(super) fn end(folder: &Path) -> Result<Option<u64>, BackupError> {
+pub fn end(folder: &Path) -> Result<Option<u64>, BackupError> {
     let Some(latest) = list(folder)?.pop() else { return Ok(None) };
     let mut end = latest.first.checked_sub(1);
     let mut reader = match Reader::open(&latest.path) {
@@ -205,18 +245,6 @@ pub(super) fn end(folder: &Path) -> Result<Option<u64>, BackupError> {
     }
 }
 
-/// Removes the segments that are older than the retention, counted back from the one that was just begun.
-pub(super) fn prune(folder: &Path, retention_ms: u64) -> Result<(), BackupError> {
-    let segments = list(folder)?;
-    let begun = |segment: &Segment| Reader::open(&segment.path).ok().map(|(_reader, header)| header.begun_at_ms);
-    let begun_ms: Vec<Option<u64>> = segments.iter().map(begun).collect();
-    for old in &segments[..super::retention::expired_segments(&begun_ms, retention_ms)] {
-        fs::remove_file(&old.path).map_err(BackupError::io(&old.path))?;
-        tracing::info!(path = %old.path.display(), "a segment of the archived log was old enough to go");
-    }
-    Ok(())
-}
-
 /// The first bytes of a segment.
 pub(super) fn start(header: SegmentHeader) -> BytesMut {
     let mut out = BytesMut::new();
@@ -226,48 +254,15 @@ pub(super) fn start(header: SegmentHeader) -> BytesMut {
 }
 
 /// Consecutive entries, as a segment holds them.
-pub(super) fn block(entries: Vec<ArchivedEntry>, seals: Option<&Seals>) -> Result<BytesMut, DiskError> {
+pub(super) fn block(entries: Vec<ArchivedEntry>, key: Option<&BackupKey>) -> Result<BytesMut, DiskError> {
     let (last_index, block) = (entries.last().map_or(0, index), SegmentBlock { entries });
-    let part = match sealed::close(seals, &block)? {
+    let part = match key.map(|key| key.close(&block)).transpose()? {
         Some(sealed) => Part::Sealed(SealedBlock { last_index, ..sealed }),
         None => Part::Block(block),
     };
     let mut out = BytesMut::new();
     frame::put(&mut out, &SegmentPart { part: Some(part) });
     Ok(out)
-}
-
-/// Writes one segment.
-pub(super) struct Writer {
-    file: File,
-    path: PathBuf,
-    pub(super) bytes: u64,
-}
-
-impl Writer {
-    pub(super) fn begin(folder: &Path, (first, term): (u64, u64), header: SegmentHeader) -> Result<Self, BackupError> {
-        let path = folder.join(format!("{first:020}-{term:010}{SUFFIX}"));
-        // One that is there has this leader begun, and found no more in it than what it is about to write.
-        let file = File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(&path);
-        let mut writer = Self { file: file.map_err(BackupError::io(&path))?, path, bytes: 0 };
-        writer.put(&start(header))?;
-        quorate_env::durable::sync(folder).map_err(BackupError::io(folder))?;
-        Ok(writer)
-    }
-
-    pub(super) fn append(&mut self, entries: Vec<ArchivedEntry>, seals: Option<&Seals>) -> Result<(), BackupError> {
-        let out = block(entries, seals).map_err(BackupError::disk(&self.path))?;
-        self.put(&out)
-    }
-
-    fn put(&mut self, out: &[u8]) -> Result<(), BackupError> {
-        self.bytes += out.len() as u64;
-        self.file.write_all(out).map_err(BackupError::io(&self.path))
-    }
-
-    pub(super) fn sync(&self) -> Result<(), BackupError> {
-        self.file.sync_data().map_err(BackupError::io(&self.path))
-    }
 }
 
 #[cfg(test)]
@@ -282,14 +277,15 @@ mod tests {
     }
 
     /// A segment that begins at the first of these blocks.
-    fn write(folder: &Path, term: u64, begun_at_ms: u64, blocks: &[std::ops::Range<u64>]) -> PathBuf {
-        let header = SegmentHeader { begun_at_ms, ..SegmentHeader::default() };
-        let mut writer = Writer::begin(folder, (blocks[0].start, term), header).unwrap();
-        for block in blocks.iter().filter(|block| !block.is_empty()) {
-            writer.append(entries(block.clone()), None).unwrap();
+    fn write(folder: &Path, term: u64, blocks: &[std::ops::Range<u64>]) -> PathBuf {
+        let mut content = start(SegmentHeader::default());
+        for indexes in blocks.iter().filter(|block| !block.is_empty()) {
+            content.extend(block(entries(indexes.clone()), None).unwrap());
         }
-        writer.sync().unwrap();
-        writer.path
+
+        let path = Segment::new(folder, blocks[0].start, term).path;
+        fs::write(&path, content).unwrap();
+        path
     }
 
     fn read(folder: &Path, first: u64) -> Result<Vec<u64>, BackupError> {
@@ -312,21 +308,21 @@ mod tests {
         let folder = folder.path();
         assert_eq!(end(folder).unwrap(), None);
         // A deposed leader wrote on for a while.
-        write(folder, 1, 0, &[0..10, 10..25]);
-        let torn = write(folder, 2, 0, &[20..30, 30..40]);
+        write(folder, 1, &[0..10, 10..25]);
+        let torn = write(folder, 2, &[20..30, 30..40]);
         cut(&torn, 3);
         assert_eq!(end(folder).unwrap(), Some(29));
         // One that died at once, and the next.
-        let empty = write(folder, 3, 0, std::slice::from_ref(&(30..30)));
+        let empty = write(folder, 3, std::slice::from_ref(&(30..30)));
         assert_eq!(end(folder).unwrap(), Some(29));
         cut(&empty, 3);
         assert_eq!(end(folder).unwrap(), Some(29));
-        write(folder, 4, 0, &[30..31, 31..50]);
+        write(folder, 4, &[30..31, 31..50]);
         assert_eq!(end(folder).unwrap(), Some(49));
         for first in [0, 7, 20, 30, 49, 50] {
             assert_eq!(read(folder, first).unwrap(), (first..50).collect::<Vec<_>>());
         }
-        write(folder, 5, 0, std::slice::from_ref(&(52..60)));
+        write(folder, 5, std::slice::from_ref(&(52..60)));
         let gap = read(folder, 0).unwrap_err();
         assert!(matches!(gap, BackupError::Gap { from: 50, to: 52, .. }), "{gap}");
         assert_eq!(read(folder, 52).unwrap(), (52..60).collect::<Vec<_>>());
@@ -336,7 +332,7 @@ mod tests {
     fn damage_is_told_unless_it_was_made_good() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        let path = write(folder, 1, 0, &[0..5, 5..10, 10..15]);
+        let path = write(folder, 1, &[0..5, 5..10, 10..15]);
         let mut content = fs::read(&path).unwrap();
         let length = content.len();
         content[length - 1] ^= 1;
@@ -344,25 +340,16 @@ mod tests {
         let damaged = read(folder, 0).unwrap_err();
         assert!(matches!(damaged, BackupError::Damaged { .. }), "{damaged}");
         assert_eq!(end(folder).unwrap(), Some(9));
-        write(folder, 2, 0, std::slice::from_ref(&(10..20)));
+        write(folder, 2, std::slice::from_ref(&(10..20)));
         assert_eq!(read(folder, 0).unwrap(), (0..20).collect::<Vec<_>>());
     }
 
     #[test]
-    fn what_is_old_goes_and_the_rest_has_no_gap() {
+    fn a_deposed_leaders_segment_is_read_where_it_goes_further() {
         let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        for (number, begun_at_ms) in (0..5).zip([100, 200, 300, 400, 500]) {
-            write(folder, 1, begun_at_ms, std::slice::from_ref(&(number * 10..number * 10 + 10)));
-        }
-        prune(folder, 200).unwrap();
-        assert_eq!(
-            read(folder, 0).unwrap().len(),
-            50,
-            "the first one was written to until 200, and one gap does not count"
-        );
-        prune(folder, 99).unwrap();
-        assert_eq!(read(folder, 20).unwrap(), (20..50).collect::<Vec<_>>());
-        assert!(matches!(read(folder, 19), Err(BackupError::Gap { from: 19, to: 20, .. })));
+        write(folder.path(), 1, &[0..10, 10..30]);
+        write(folder.path(), 2, &[10..15, 15..20]);
+
+        assert_eq!(read(folder.path(), 12).unwrap(), (12..30).collect::<Vec<_>>());
     }
 }

@@ -25,7 +25,7 @@ use crate::error::OpenError;
 use crate::proto::etcd::quorate::etcd::v1 as etcd;
 use crate::raft::machine;
 use crate::raft::sealed_disks::SealedDisks;
-use crate::state::encryption::{Sealing, Seals};
+use crate::state::encryption::Sealing;
 use crate::state::{fence, mvcc};
 
 const PRIVATE: u32 = 0o700;
@@ -36,7 +36,7 @@ pub struct Survivor {
     name: String,
     state: Arc<dyn StateDisk>,
     log: Arc<dyn LogDisk>,
-    seals: Option<Arc<Seals>>,
+    encryption: save::Encryption,
     // After the disks, which must close before their files are removed.
     _copy: CheckpointDirectory,
     _lock: Lock,
@@ -92,8 +92,8 @@ impl Survivor {
             (state, log) = (sealed.state.clone(), sealed.log.clone());
         }
         let name = directory::identity(&*log).map_err(disk)?.ok_or_else(foreign)?.name;
-        let seals = sealed.map(|sealed| sealed.seals);
-        let survivor = Self { path: path.to_owned(), name, state, log, seals, _copy: copy, _lock: lock };
+        let encryption = save::Encryption::OfCluster(sealed.map(|sealed| sealed.seals), random.clone());
+        let survivor = Self { path: path.to_owned(), name, state, log, encryption, _copy: copy, _lock: lock };
         let scalars = survivor.read(mvcc::scalars)?;
         let (found, supported) = (scalars.feature_level, crate::FEATURE_LEVEL);
         if found > supported {
@@ -135,7 +135,7 @@ impl Survivor {
         let mut written = Ok(());
         let now = u64::try_from(now.as_millisecond()).unwrap_or_default();
         let disks = (&*self.state, Some(&*self.log));
-        let read = save::write(disks, self.seals.as_deref(), Contents::All, now, &mut |piece| {
+        let read = save::write(disks, &self.encryption, Contents::All, now, &mut |piece| {
             written = landing.write(&piece.bytes);
             written.is_ok()
         });

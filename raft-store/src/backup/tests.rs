@@ -1,7 +1,7 @@
 //! Any history, saved and restored: record by record, and at every revision that the archived log leads to.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -52,13 +52,25 @@ fn history() -> impl Strategy<Value = Vec<Transaction>> {
     proptest::collection::vec(transaction, 1..20)
 }
 
-async fn open(disk: &SimulatedDisk, archive: Option<&Path>) -> Store {
-    let archive = archive.map(|path| {
-        std::fs::create_dir(path).unwrap();
-        Archive { directory: path.to_owned(), retention: Duration::ZERO }
-    });
-    let config = Config { disk: Disk::Simulated(disk.clone()), archive, ..Config::in_memory("a") };
+async fn open(disk: &SimulatedDisk) -> Store {
+    let config = Config { disk: Disk::Simulated(disk.clone()), ..Config::in_memory("a") };
     Store::open(config, Env::real(), Scope::root("test")).await.unwrap()
+}
+
+/// Writes entries into a segment of the archive; returns its file.
+async fn archive_log(store: &Store, archive: &Path, mut entries: std::ops::Range<u64>) -> PathBuf {
+    let cluster = store.status().cluster_id.unwrap();
+    let path = Segment::new(&archive.join(&cluster), entries.start, 1).path;
+    let mut content = segment_start(&cluster, store.0.clock.wall()).to_vec();
+    while !entries.is_empty() {
+        let excerpt = store.log_excerpt(entries.clone(), None).await.unwrap().unwrap();
+        content.extend(excerpt.bytes);
+        entries.start = excerpt.last.index + 1;
+    }
+
+    std::fs::create_dir_all(archive.join(cluster)).unwrap();
+    std::fs::write(&path, content).unwrap();
+    path
 }
 
 async fn save(store: &Store, path: &Path) -> Summary {
@@ -124,7 +136,7 @@ fn check_records(old: &SimulatedDisk, new: &SimulatedDisk, bump: u64) {
 async fn save_and_restore(history: Vec<Transaction>, bump: u64) {
     let (directory, disk) = (tempfile::tempdir().unwrap(), SimulatedDisk::default());
     let path = directory.path().join("snapshot");
-    let store = open(&disk, None).await;
+    let store = open(&disk).await;
     store.0.machine.subscribe_scalars().wait_for(|scalars| scalars.feature_level > 2).await.unwrap();
     for transaction in history {
         store.commit(transaction).await.unwrap();
@@ -138,7 +150,7 @@ async fn save_and_restore(history: Vec<Transaction>, bump: u64) {
     let (new, told) = restored(&path, bump, None).unwrap();
     assert_eq!((told.from.0, told.revision.0), (head, head + bump));
     check_records(&disk, &new, bump);
-    let store = open(&new, None).await;
+    let store = open(&new).await;
     assert_eq!((store.head().0, store.compacted().0), (head + bump, head + bump));
     let page = store.range(Range::default(), Consistency::Linearizable).await.unwrap();
     assert_eq!(page.items.len() as u64, summary.keys);
@@ -157,7 +169,7 @@ async fn values(store: &Store, at: Option<Revision>, less: u64) -> Values {
 async fn go_to_every_revision(history: Vec<Transaction>, saved_after: usize) {
     let directory = tempfile::tempdir().unwrap();
     let (path, archive) = (directory.path().join("snapshot"), directory.path().join("archive"));
-    let store = open(&SimulatedDisk::default(), Some(&archive)).await;
+    let store = open(&SimulatedDisk::default()).await;
     store.0.machine.subscribe_scalars().wait_for(|scalars| scalars.cluster.is_some()).await.unwrap();
     // Revisions within a transaction are none that a state was at.
     let (mut states, mut saved) = (vec![0], 0);
@@ -171,17 +183,14 @@ async fn go_to_every_revision(history: Vec<Transaction>, saved_after: usize) {
     if !path.exists() {
         saved = save(&store, &path).await.revision.0;
     }
-    let applied = store.0.machine.applied_index();
-    while store.0.members.archived() <= applied {
-        store.0.clock.sleep(Duration::from_millis(100)).await;
-    }
+    archive_log(&store, &archive, store.committed_log()).await;
     let to = |until| Some(Replay { directory: archive.clone(), until });
     let head = store.head().0;
     for wanted in saved..=head {
         let (disk, told) = restored(&path, 1000, to(Until::Revision(Revision(wanted)))).unwrap();
         let reached = *states.iter().rev().find(|state| **state <= wanted).unwrap();
         assert_eq!((told.from.0, told.revision.0), (reached, reached + 1000));
-        let new = open(&disk, None).await;
+        let new = open(&disk).await;
         assert_eq!(values(&new, None, 1000).await, values(&store, Some(Revision(reached)), 0).await, "at {wanted}");
         new.close().await;
     }
@@ -221,9 +230,7 @@ fn a_time_is_gone_back_to() {
         let directory = tempfile::tempdir().unwrap();
         let (path, archive) = (directory.path().join("snapshot"), directory.path().join("archive"));
         let start: Timestamp = "2026-01-02T03:00:00Z".parse().unwrap();
-        std::fs::create_dir(&archive).unwrap();
-        let directory = Archive { directory: archive.clone(), retention: Duration::ZERO };
-        let config = Config { archive: Some(directory), ..Config::in_memory("a") };
+        let config = Config::in_memory("a");
         let store = Store::open(config, Env::simulated(start, 7), Scope::root("test")).await.unwrap();
         store.0.machine.subscribe_scalars().wait_for(|scalars| scalars.cluster.is_some()).await.unwrap();
         save(&store, &path).await;
@@ -233,6 +240,7 @@ fn a_time_is_gone_back_to() {
             store.commit(Transaction { then: vec![put], ..Transaction::default() }).await.unwrap();
         }
         store.0.clock.sleep(Duration::from_mins(1)).await;
+        archive_log(&store, &archive, store.committed_log()).await;
         let at = |text: &str| Some(Replay { directory: archive.clone(), until: Until::Time(text.parse().unwrap()) });
         let reached = |text| restored(&path, 0, at(text)).unwrap().1.from.0;
         assert_eq!(["2026-01-02T03:00:59Z", "2026-01-02T03:02:30Z", "2026-01-02T09:00:00Z"].map(reached), [0, 2, 3]);
@@ -245,55 +253,67 @@ fn a_time_is_gone_back_to() {
     });
 }
 
-fn snapshots(directory: &Path) -> Vec<Summary> {
-    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let whole = paths.filter(|path| path.extension().is_some_and(|suffix| suffix == "snapshot"));
-    let mut found: Vec<Summary> = whole.map(|path| inspect(&path).unwrap()).collect();
-    found.sort_by_key(|summary| summary.revision);
-    found
-}
-
 #[test]
-fn a_wrong_clock_rotates_no_backup_away_and_misleads_no_restore() {
-    const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+fn a_restore_that_sees_a_later_state_fails_unless_an_earlier_point_is_named() {
     run(async {
         let root = tempfile::tempdir().unwrap();
-        let (directory, archive) = (root.path().join("snapshots"), root.path().join("archive"));
-        let config = Config {
-            snapshots: Some(Schedule { directory: directory.clone(), every: Duration::from_mins(5), keep: 3 }),
-            archive: Some(Archive { directory: archive.clone(), retention: Duration::from_hours(1) }),
-            ..Config::in_memory("a")
-        };
+        let (path, archive) = (root.path().join("first.snapshot"), root.path().join("archive"));
         let env = Env::simulated("2026-01-02T03:00:00Z".parse().unwrap(), 7);
-        let (clock, store) = (env.clock.clone(), Store::open(config, env, Scope::root("test")).await.unwrap());
-        clock.sleep(Duration::from_secs(1)).await;
-        let missing = |what, path: &Path| {
-            format!(
-                "member a cannot {what}: directory {} is missing: make it, or mount what should be there",
-                path.display()
-            )
-        };
-        assert_eq!(
-            store.backup_warnings(),
-            [missing("take snapshots", &directory), missing("archive the log", &archive)]
-        );
-        for path in [&directory, &archive] {
-            std::fs::create_dir(path).unwrap();
-        }
-        // Two writes in each interval: at 03:00:01, 03:02:31 and so on. The clock is wrong during the second one.
-        for (number, offset) in [0, 0, MONTH_MS, MONTH_MS, 0, 0].into_iter().enumerate() {
-            clock.set_offset(offset);
-            let put = Op::Put { key: format!("{number}").into(), value: "x".into(), ttl: None };
+        let store = Store::open(Config::in_memory("a"), env, Scope::root("test")).await.unwrap();
+        store.0.machine.subscribe_scalars().wait_for(|scalars| scalars.cluster.is_some()).await.unwrap();
+        save(&store, &path).await;
+
+        let mut ends = Vec::new();
+        for key in ["a", "b", "c"] {
+            store.0.clock.sleep(Duration::from_secs(10)).await;
+            let put = Op::Put { key: key.into(), value: "x".into(), ttl: None };
             store.commit(Transaction { then: vec![put], ..Transaction::default() }).await.unwrap();
-            clock.sleep(Duration::from_secs(150)).await;
+            ends.push(store.committed_log().end);
         }
-        let revisions = || snapshots(&directory).iter().map(|summary| summary.revision.0).collect::<Vec<_>>();
-        assert_eq!((revisions(), store.backup_warnings()), (vec![1, 3, 5], Vec::new()));
-        let first = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
-        let until = Until::Time("2026-01-02T03:11:00Z".parse().unwrap());
-        assert_eq!(restored(&first, 0, Some(Replay { directory: archive, until })).unwrap().1.from.0, 5);
-        clock.sleep(Duration::from_mins(7)).await;
-        assert_eq!(revisions(), [5, 6, 6]);
+        let folder =
+            archive_log(&store, &archive, store.committed_log().start..ends[0]).await.parent().unwrap().to_owned();
+
+        let reached =
+            |until| restored(&path, 0, Some(Replay { directory: archive.clone(), until })).map(|made| made.1.from.0);
+        let expect_refusal = |cause: &str| {
+            let refusal = reached(Until::End).unwrap_err().to_string();
+            assert!(refusal.contains(cause) && refusal.contains("pass --to-revision 1 "), "{refusal}");
+            reached(Until::Time("2026-01-02T04:00:00Z".parse().unwrap())).unwrap_err();
+            assert_eq!(reached(Until::Revision(Revision(1))).unwrap(), 1);
+        };
+        assert_eq!(reached(Until::End).unwrap(), 1);
+
+        let behind_gap = archive_log(&store, &archive, ends[1]..ends[2]).await;
+        expect_refusal("has a gap");
+        std::fs::remove_file(behind_gap).unwrap();
+
+        let damaged = archive_log(&store, &archive, ends[0]..ends[2]).await;
+        let mut content = std::fs::read(&damaged).unwrap();
+        let start = segment_start(&store.status().cluster_id.unwrap(), store.0.clock.wall());
+        // The length of the first block, which then seems to be cut off.
+        content[start.len() + 2] ^= 0x40;
+        std::fs::write(&damaged, content).unwrap();
+        expect_refusal("is damaged");
+        std::fs::remove_file(damaged).unwrap();
+
+        let later = root.path().join("later.snapshot");
+        save(&store, &later).await;
+        expect_refusal("later.snapshot has revision 3");
+        std::fs::remove_file(later).unwrap();
+
+        mark_archived(&folder, 7, ends[2]).unwrap();
+        expect_refusal("from all members");
+        mark_archived(&folder, 7, ends[0]).unwrap();
+
+        let other_cluster = |name: &str, first| {
+            let begun = segment_start(name, store.0.clock.wall() + Duration::from_secs(60));
+            std::fs::create_dir(archive.join(name)).unwrap();
+            std::fs::write(Segment::new(&archive.join(name), first, 1).path, begun).unwrap();
+        };
+        other_cluster("unrelated", 0);
+        assert_eq!(reached(Until::End).unwrap(), 1);
+        other_cluster("restored", ends[0] + 1);
+        expect_refusal("restored has the log of a cluster that went on");
         store.close().await;
     });
 }
@@ -326,7 +346,7 @@ fn directories_and_snapshots_of_a_newer_level_are_refused() {
     run(async {
         let (directory, disk) = (tempfile::tempdir().unwrap(), SimulatedDisk::default());
         let path = directory.path().join("snapshot");
-        let store = open(&disk, None).await;
+        let store = open(&disk).await;
         store.0.machine.subscribe_scalars().wait_for(|scalars| scalars.cluster.is_some()).await.unwrap();
         let newer = crate::FEATURE_LEVEL + 1;
         let body = crate::state::entry::encode_feature_level(store.0.proposer.wall_ms(), newer);

@@ -19,7 +19,6 @@ use crate::background::scrub::Scrub;
 use crate::background::succession::Succession;
 use crate::background::watchdog::Watchdog;
 use crate::background::{compaction, expiry, leadership, member_stats, membership, placement, stall};
-use crate::backup::{Archive, Archiver};
 use crate::cluster::bootstrap::{Formed, Forming};
 use crate::cluster::election::campaign::Campaign;
 use crate::cluster::election::heartbeat::Heartbeats;
@@ -32,7 +31,6 @@ use crate::cluster::peer::service::PeerService;
 use crate::cluster::rollback;
 use crate::error::OpenError;
 use crate::fatal;
-use crate::raft::log::LogStore;
 
 impl Parts {
     /// What must run before the group can form.
@@ -157,7 +155,7 @@ impl Parts {
             writer: self.writer.clone(),
             every_bytes: self.config.checkpoint_log_bytes,
             members: self.members.clone(),
-            archives: self.config.archive.is_some(),
+            archives: self.config.archives,
             held: self.held.clone(),
             room: self.room.clone(),
             clock: clock.clone(),
@@ -292,20 +290,5 @@ impl Parts {
         }
         let comparison = Comparison { group, leader, points, fence, metrics };
         spawn("comparison", Box::pin(comparison.run_as_leader()));
-    }
-
-    pub(super) fn archive(&self, archive: Archive, log: LogStore) {
-        let archiver = Archiver {
-            seals: self.sealed.as_ref().map(|disks| disks.seals.clone()),
-            archive,
-            log,
-            leader: self.leader.clone(),
-            machine: self.machine.clone(),
-            members: self.members.clone(),
-            metrics: self.backups.clone(),
-            clock: self.clock.clone(),
-            random: self.random.clone(),
-        };
-        self.scope.spawn_until_cancelled("archive", archiver.run_as_leader());
     }
 }

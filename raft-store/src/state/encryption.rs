@@ -45,6 +45,14 @@ impl fmt::Display for KeyId {
     }
 }
 
+/// Where the user has given a key. Only such a key outlives the machines, so only it may be needed for a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeySource {
+    KeyFile,
+    RecoveryKey,
+    Configuration,
+}
+
 /// Seals values with one key.
 ///
 /// Applies and reads wait for it, so it works with what it has in memory and asks nobody. Where the key is kept by a service
@@ -56,9 +64,16 @@ pub trait Sealer: fmt::Debug + Send + Sync + 'static {
     fn seal(&self, nonce: SealNonce, place: &[u8], value: &mut [u8]) -> Result<SealTag, SealError>;
     /// The way back; refused if anything is not as it was.
     fn open(&self, nonce: SealNonce, place: &[u8], value: &mut [u8], tag: SealTag) -> Result<(), SealError>;
-    /// Only a key that outlives its member may seal snapshots and the archive. Such a one tells what they must carry for it to
-    /// be found again: its wrapped form, or no bytes.
+    /// For a key that may seal backups directly: what they must carry for it to be found again, its wrapped form or no bytes.
     fn for_backups(&self) -> Option<&[u8]> {
+        None
+    }
+    /// None for a key that was generated on a member.
+    fn source(&self) -> Option<KeySource> {
+        None
+    }
+    /// An X25519 key that is derived from this one, so that other members can encrypt for it.
+    fn private_key(&self) -> Option<&[u8; 32]> {
         None
     }
 }
@@ -172,10 +187,6 @@ impl Seals {
     /// Who seals what may hold any value; nobody if nothing is to be sealed.
     pub(crate) fn first(&self) -> Option<Arc<dyn Sealer>> {
         self.now.read().sealing.in_use().next().cloned()
-    }
-
-    pub(crate) fn for_backups(&self) -> Option<Arc<dyn Sealer>> {
-        self.first().filter(|sealer| sealer.for_backups().is_some())
     }
 
     /// Who seals a record, if it is to be sealed.

@@ -2,18 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use quorate_env::{Env, Random, Scope};
-use quorate_raft_store::backup::{
-    self, Archive, BUMP_REVISION, BackupError, Bump, Landing, Replay, Restore, Restored, Schedule, Summary, Until,
-};
+use quorate_raft_store::backup::{self, BUMP_REVISION, BackupError, Bump, Landing, Restore, Restored, Summary};
 use quorate_raft_store::{
     Config, Consistency, Delta, Disk, Op, OpenError, Range, ReadError, Revision, Sealing, SimulatedDisk, Store,
     WatchRange,
 };
 
-use crate::support::{Group, PATIENCE, create, eventually, in_memory, metric, open, put, then};
+use crate::support::{PATIENCE, create, eventually, in_memory, open, put, then};
 use crate::tls_members::{Members, open_all};
 
 fn restore(wanted: &Restore, random: &Random) -> Result<Restored, BackupError> {
@@ -204,83 +201,6 @@ async fn what_is_no_whole_snapshot_is_refused() {
     let stranger = Restore { name: "b".to_owned(), ..restoring(&at("good"), "a") };
     let told = restore(&stranger, &Random::from_os()).unwrap_err().to_string();
     assert_eq!(told, "member b is not one of those that the store is restored for (a)");
-}
-
-/// What a group has archived, through deaths of its leaders, is all of its log.
-#[tokio::test]
-async fn each_leader_archives_on_behind_the_last_one() {
-    let directory = tempfile::tempdir().unwrap();
-    let snapshot = directory.path().join("snapshot");
-    let archive = Archive { directory: directory.path().join("archive"), retention: Duration::ZERO };
-    std::fs::create_dir(&archive.directory).unwrap();
-    let kept = archive.clone();
-    let mut group = Group::configured(&["a", "b", "c"], move |config| config.archive = Some(kept.clone())).await;
-    let first = group.leader().await;
-    eventually("a cluster", async || group.stores[&first].status().cluster_id.is_some()).await;
-    save(&group.stores[&first], &snapshot).await;
-    let mut written = 0;
-    for _ in 0..3 {
-        let leader = group.leader().await;
-        for _ in 0..50 {
-            written += 1;
-            group.stores[&leader].commit(create(&format!("{written:03}"), "x")).await.unwrap();
-        }
-        group.kill(&leader).await;
-        let survivor = group.leader().await;
-        written += 1;
-        group.stores[&survivor].commit(create(&format!("{written:03}"), "x")).await.unwrap();
-        group.restart(&leader).await;
-    }
-    let leader = group.leader().await;
-    let wanted = values(&group.stores[&leader]).await;
-    assert_eq!(wanted.len(), written);
-    let all = || Restore {
-        replay: Some(Replay { directory: archive.directory.clone(), until: Until::Revision(Revision(written as u64)) }),
-        ..restoring(&snapshot, "a")
-    };
-    eventually("all is archived", async || restore(&all(), &Random::from_os()).is_ok()).await;
-    group.close().await;
-    let store = open(restored(&all())).await;
-    assert_eq!(values(&store).await, wanted);
-    store.close().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_are_taken_by_the_clock_and_the_latest_are_kept() {
-    let directory = tempfile::tempdir().unwrap();
-    let (snapshots, blocked) = (directory.path().join("snapshots"), directory.path().join("file/snapshots"));
-    std::fs::write(directory.path().join("file"), "").unwrap();
-    std::fs::create_dir(&snapshots).unwrap();
-    let every = Duration::from_millis(100);
-    let config = |name: &str, directory: &Path| Config {
-        snapshots: Some(Schedule { directory: directory.to_owned(), every, keep: 2 }),
-        ..Config::in_memory(name)
-    };
-    let store = open(config("a", &snapshots)).await;
-    store.commit(create("k", "x")).await.unwrap();
-    let names = || -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(&snapshots).into_iter().flatten().map(|entry| entry.unwrap().path());
-        let mut names: Vec<PathBuf> =
-            entries.filter(|path| path.extension().is_some_and(|e| e == "snapshot")).collect();
-        names.sort();
-        names
-    };
-    eventually("two snapshots", async || names().len() == 2).await;
-    let first = names()[0].clone();
-    eventually("later ones in their place", async || !first.exists()).await;
-    store.close().await;
-    let latest = names().pop().unwrap();
-    assert!(names().len() <= 3, "{:?}", names());
-    let store = open(restored(&restoring(&latest, "a"))).await;
-    assert_eq!(values(&store).await, [("k".to_owned(), 1)]);
-    store.close().await;
-
-    // Where it cannot be done the store goes on, and tells.
-    let store = open(config("b", &blocked)).await;
-    let failures = || metric(&store.metrics(), "store_snapshot_failures_total");
-    eventually("failures are counted", async || failures() > 1).await;
-    store.commit(create("k", "x")).await.unwrap();
-    store.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

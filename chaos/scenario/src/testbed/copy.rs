@@ -16,7 +16,8 @@ use crate::spec::topology::Role;
 use crate::world::say;
 
 /// The flags of a member that its restore needs too.
-const RESTORE_FLAGS: [&str; 4] = ["--name=", "--data-dir=", "--initial-members=", "--encryption-provider-config"];
+const RESTORE_FLAGS: [&str; 5] =
+    ["--name=", "--data-dir=", "--initial-members=", "--encryption-provider-config", "--seal-key-file"];
 /// Simulated pods answer no request, so these would refuse or stall everything that they concern.
 const CALLERS: [&str; 3] = [
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",
@@ -29,6 +30,8 @@ impl Testbed {
         for member in self.topology.members(0) {
             let (arguments, snapshot) = (self.arguments(member), snapshot.to_string_lossy());
             let mut words = vec!["snapshot", "restore", &snapshot];
+            let recovery_key = self.programs.recovery_key_file.as_ref().map(|file| file.to_string_lossy());
+            words.extend(recovery_key.iter().flat_map(|file| ["--recovery-key-file", file]));
             for (at, flag) in arguments.iter().enumerate() {
                 if RESTORE_FLAGS.iter().any(|wanted| flag.starts_with(wanted)) {
                     words.push(flag);

@@ -9,7 +9,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use sha2::{Digest, Sha256};
 
-use super::{KeyId, SealError, SealNonce, SealTag, Sealer};
+use super::{KeyId, KeySource, SealError, SealNonce, SealTag, Sealer};
 
 const KEY_BYTES: usize = 32;
 
@@ -19,6 +19,8 @@ pub struct SealKey {
     id: KeyId,
     key: Arc<LessSafeKey>,
     for_backups: Option<Vec<u8>>,
+    source: Option<KeySource>,
+    private_key: [u8; KEY_BYTES],
 }
 
 /// Why a text is no key.
@@ -38,12 +40,25 @@ impl SealKey {
         Ok(Self { for_backups: Some(wrapped), ..Self::new(derived.as_ref())? })
     }
 
+    /// Marks a key that the user holds.
+    #[must_use]
+    pub fn given_by(self, source: KeySource) -> Self {
+        Self { source: Some(source), ..self }
+    }
+
+    /// For a data key that is found through the key `id`.
+    pub(crate) fn with_id(self, id: KeyId) -> Self {
+        Self { id, ..self }
+    }
+
     fn new(bytes: &[u8]) -> Result<Self, NoSealKey> {
         let key = UnboundKey::new(&AES_256_GCM, bytes).map_err(|_length| NoSealKey)?;
         debug_assert_eq!(bytes.len(), KEY_BYTES, "the only length that is taken");
         let digest = Sha256::new_with_prefix("quorate seal key").chain_update(bytes).finalize();
         let id = KeyId(u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()));
-        Ok(Self { id, key: Arc::new(LessSafeKey::new(key)), for_backups: None })
+        let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, bytes), b"quorate x25519 key");
+        let private_key = derived.as_ref().try_into().map_err(|_length| NoSealKey)?;
+        Ok(Self { id, key: Arc::new(LessSafeKey::new(key)), for_backups: None, source: None, private_key })
     }
 }
 
@@ -54,6 +69,14 @@ impl Sealer for SealKey {
 
     fn for_backups(&self) -> Option<&[u8]> {
         self.for_backups.as_deref()
+    }
+
+    fn source(&self) -> Option<KeySource> {
+        self.source
+    }
+
+    fn private_key(&self) -> Option<&[u8; KEY_BYTES]> {
+        Some(&self.private_key)
     }
 
     fn seal(&self, nonce: SealNonce, place: &[u8], value: &mut [u8]) -> Result<SealTag, SealError> {
