@@ -3,13 +3,14 @@
 //! What the caller may not read stays unknown, as does an object whose conversion webhook is down. Any other failure to read
 //! the running cluster ends the undo. Objects are kept as outlines.
 
+mod successors;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::identity;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use quorate_reflector::client::{Client, Error, Resource, text};
 use serde_json::Value;
@@ -19,7 +20,7 @@ use super::mounts::{ClaimUsers, ordinal_of};
 use super::object::{Wanted, is_deleting, owners, uid};
 use super::outline::shrunk;
 use super::past::{History, Item, Past, Subject, When};
-use super::stash::{Stash, batch_len};
+use super::stash::Stash;
 use super::timeline::Timelines;
 
 /// Requests at a time.
@@ -129,7 +130,7 @@ pub fn read<'a>(
         let mut reader = Reader { client, history, subject, time, facts };
         let knows_namespace = reader.former().await?;
 
-        reader.successors().await?;
+        successors::read(client, &mut reader.facts).await?;
         reader.owners(kinds).await?;
         if !subject.namespace.is_empty() {
             reader.namespace(knows_namespace).await?;
@@ -219,33 +220,6 @@ impl Reader<'_> {
                 Ok(false)
             }
         }
-    }
-
-    async fn successors(&mut self) -> anyhow::Result<()> {
-        let Facts { wanted, live, stash, .. } = &mut self.facts;
-        let lasting: Vec<&Wanted> = wanted.iter().filter(|wanted| !wanted.is_transient()).collect();
-
-        let mut rest = lasting.as_slice();
-        while !rest.is_empty() {
-            let batch;
-            (batch, rest) = rest.split_at(batch_len(rest.iter().map(|wanted| &wanted.object)));
-            let paths: Vec<String> = batch.iter().map(|wanted| wanted.path()).collect();
-            let reads: Vec<_> = paths.iter().map(|path| self.client.get(path)).collect();
-
-            let mut answers = stream::iter(reads).buffered(PARALLEL);
-            for wanted in batch {
-                let former = wanted.uid().to_owned();
-                match answers.next().await.unwrap_or(Ok(None)) {
-                    Ok(None) => {}
-                    Ok(Some(found)) => drop(live.objects.insert(former, stash.stow(found)?)),
-                    Err(error) if is_unreadable(&error) => {
-                        live.unreadable.insert(former, error.message().to_owned());
-                    }
-                    Err(error) => return Err(error).with_context(|| format!("cannot read {wanted}")),
-                }
-            }
-        }
-        Ok(())
     }
 
     async fn owners(&mut self, kinds: &Kinds) -> anyhow::Result<()> {

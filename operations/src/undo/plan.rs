@@ -115,6 +115,11 @@ impl Step {
     }
 
     fn stow(mut self, stash: &Stash) -> anyhow::Result<Self> {
+        // Most steps in a large namespace have nothing to write or to link.
+        if self.action == Action::Keep && !self.wanted.is_claim() && owners(&self.wanted.object).is_empty() {
+            self.body = Value::Null;
+        }
+
         self.wanted.object = stash.stow(self.wanted.object)?;
         self.body = stash.stow(self.body)?;
         Ok(self)
