@@ -45,6 +45,8 @@ pub struct Config {
     pub addresses: Vec<IpAddr>,
     /// Everything the agent writes lives below this directory.
     pub root_dir: PathBuf,
+    /// Where a member on this machine would keep its store. The node keeps claims from taking the space that it needs.
+    pub store_dir: Option<PathBuf>,
     /// The `quorate` binary, which acts as CNI plugin, standby and watchdog.
     pub binary: PathBuf,
     pub registration: RegistrationConfig,
@@ -187,6 +189,7 @@ impl Config {
             name,
             addresses: Vec::new(),
             root_dir,
+            store_dir: None,
             binary: PathBuf::new(),
             registration: RegistrationConfig::default(),
             runtime: RuntimeConfig::default(),

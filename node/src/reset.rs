@@ -19,13 +19,15 @@ use crate::footprint::{FOOTPRINT_FILE, Footprint};
 use crate::host::cgroup::Cgroups;
 use crate::host::kubelet_paths;
 use crate::runtime::CriRuntime;
+use crate::volumes::persistent::sizes;
 use crate::volumes::tmpfs;
 
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
-const OWN: [&str; 15] = [
+const OWN: [&str; 16] = [
     agent::cache::DIRECTORY,
     crate::pod::static_pods::saved::DIRECTORY,
     "pods",
+    sizes::files::BALLAST,
     "logs",
     "cni",
     "network",
@@ -89,7 +91,7 @@ impl Reset {
         }
         let names = OWN
             .into_iter()
-            .chain([VOLUMES, "volumes-created"].into_iter().filter(|_| with_volumes))
+            .chain([VOLUMES, "volumes-created", sizes::files::SIZES].into_iter().filter(|_| with_volumes))
             .chain([crate::containers::images::RECORDS_FILE, FOOTPRINT_FILE]);
         let paths = names.map(|name| root.join(name)).filter(|path| path.exists()).collect();
         Ok(Self { root: root.to_owned(), footprint, paths, _locks: (directory, network) })
@@ -120,7 +122,9 @@ impl Reset {
 
     /// The directory of the local volumes, if it has any and they stay.
     pub fn kept_volumes(&self) -> Option<PathBuf> {
-        let has_any = |path: &PathBuf| std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some());
+        let has_any = |path: &PathBuf| {
+            std::fs::read_dir(path).into_iter().flatten().flatten().any(|entry| !self.paths.contains(&entry.path()))
+        };
         Some(self.root.join(VOLUMES)).filter(|path| !self.paths.contains(path) && has_any(path))
     }
 

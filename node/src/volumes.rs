@@ -40,6 +40,7 @@ mod remove;
 mod subpath;
 pub(crate) mod tmpfs;
 mod trust_bundle;
+mod unlinked;
 mod usage;
 
 pub use certificate::CertificateError;
@@ -342,11 +343,6 @@ impl Volumes {
             Err(source) => Err(VolumeError::io(&directory, source)),
         })
         .await
-    }
-
-    /// The pod's volumes of the built-in class that are on the node's own file system.
-    pub(crate) fn built_in(&self, uid: &str) -> Vec<persistent::BuiltIn> {
-        self.persistent.as_ref().map(|own| own.built_in(uid)).unwrap_or_default()
     }
 
     /// A volume for which the pod must fail, so that its controller replaces it on a node with a free attachment.

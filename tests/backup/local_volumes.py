@@ -1,4 +1,4 @@
-"""The trash, clones and interrupted moves of built-in volumes: CASE=NAME local_volumes.py QUORATE IMAGES WEED (as root)
+"""The trash, sizes, clones and interrupted moves of built-in volumes: CASE=NAME local_volumes.py QUORATE IMAGES WEED (as root)
 
 COPIES and MEGABYTES size `local_figure`.
 """
@@ -44,11 +44,11 @@ class Clone(Claim):
         apply("PersistentVolumeClaim", name, spec | {"dataSource": {"kind": "PersistentVolumeClaim", "name": source}})
 
 
-def start_pod(name: str, **container: Any) -> None:
-    """It has the claim of its name at /data."""
+def start_pod(name: str, claim: str = "", **container: Any) -> None:
+    """It has the claim at /data, by default that of its name."""
     container = {"image": "busybox:1", "args": ["sleep", "100000"]} | container
-    container |= {"name": "main", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
-    volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
+    container = {"name": "main", "volumeMounts": [{"name": "data", "mountPath": "/data"}]} | container
+    volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": claim or name}}]
     apply("Pod", name, {"terminationGracePeriodSeconds": 1, "containers": [container], "volumes": volumes})
 
 
@@ -91,6 +91,19 @@ def mount_tmpfs(path: Path, size: str) -> None:
     run("mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", path)
 
 
+def restart_with_disk_threshold(cluster: Cluster, threshold: str) -> None:
+    machine = cluster.nodes["n1"]
+    assert machine.process and isinstance(machine.process.args, list)
+    words = [word.replace("memory.available<10Mi", f"nodefs.available<{threshold}") for word in machine.process.args[3:]]
+    machine.stop(signal.SIGKILL)
+    machine.spawn(*words)
+
+
+def free_megabytes() -> int:
+    disk = os.statvfs(VOLUMES)
+    return disk.f_bavail * disk.f_frsize >> 20
+
+
 def trash(cluster: Cluster) -> None:
     """Retention, a restart, a later claim of the same name, and the purge."""
     cluster.start(nodes=1)
@@ -129,11 +142,7 @@ def pressure(cluster: Cluster) -> None:
     """The oldest entry goes before any pod does, and a clone that does not fit waits."""
     mount_tmpfs(Path("n1"), "1g")
     cluster.start(nodes=1)
-    machine = cluster.nodes["n1"]
-    assert machine.process and isinstance(machine.process.args, list)
-    words = [word.replace("memory.available<10Mi", "nodefs.available<200Mi") for word in machine.process.args[3:]]
-    machine.stop(signal.SIGKILL)
-    machine.spawn(*words)
+    restart_with_disk_threshold(cluster, "200Mi")
 
     live = filled("live")
     delete(filled("older", 100))
@@ -158,6 +167,106 @@ def pressure(cluster: Cluster) -> None:
     leave_free(20)
     await_event("live", "low on resource")
     assert not list((VOLUMES / ".trash").iterdir())
+
+
+def sizes(cluster: Cluster) -> None:
+    """A claim over its size takes the whole disk of a node and a member at once. Only its own containers stop."""
+    mount_tmpfs(Path("n1"), "1g")
+    Path("n1/member").mkdir(0o700)
+    Path("m0").symlink_to("n1/member")
+    Path("n1/store").symlink_to("member/store")
+    cluster.start(nodes=1)
+    restart_with_disk_threshold(cluster, "300Mi")
+    filled("other")
+    delete(filled("deleted", 1))
+
+    def expand(size: str) -> None:
+        kubectl("patch", "pvc/logs", f"--patch={json.dumps({'spec': {'resources': {'requests': {'storage': size}}}})}")
+
+    def await_refusal(pod: str, words: str) -> None:
+        until(f"{pod} waits", lambda: words in get(f"pod/{pod}")["status"]["containerStatuses"][0]["state"]["waiting"]["message"])
+
+    def check_others(step: str) -> None:
+        until("a write to the store", lambda: kubectl("create", "configmap", step))
+        assert get("pod/other")["status"]["containerStatuses"][0]["restartCount"] == 0 and trashed(cluster) == ["deleted"]
+        assert condition("node/n1", "DiskPressure")["status"] == "False" and "Evict" not in kubectl("get", "events")
+
+    apply("PersistentVolumeClaim", "logs", {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}})
+    start_pod("writer", "logs")
+    await_pod("writer")
+    directory = VOLUMES / get("pvc/logs")["spec"]["volumeName"]
+    (directory / "small").write_bytes(bytes(20 << 20))
+    await_event("logs", "exceeds its size of 10Mi with 2.Mi .*when the disk runs short")
+    assert condition("pod/writer", "Ready")["status"] == "True"
+
+    run("fallocate", f"--length={free_megabytes() - 1}M", directory / "large")
+    await_refusal("writer", "no container may write")
+    await_event("logs", "no container may write")
+    check_others("full")
+
+    # The node remembers the size of a claim that no pod has.
+    kubectl("delete", "pod/writer")
+    restart_with_disk_threshold(cluster, "300Mi")
+    start_pod("late", "other")
+    await_pod("late")
+    check_others("restarted")
+
+    start_pod("replacement", "logs")
+    start_pod("reader", "logs", volumeMounts=[{"name": "data", "mountPath": "/data", "readOnly": True}])
+    await_refusal("replacement", "no container may write")
+    await_pod("reader")
+    assert kubectl("exec", "reader", "--", "ls", "/data").split() == ["large", "small"]
+
+    start_pod("cleaner", "logs")
+    kubectl("annotate", "pod/cleaner", f"{PREFIX}/clean-up=true")
+    await_pod("cleaner")
+    kubectl("exec", "cleaner", "--", "rm", "/data/large")
+    await_pod("replacement")
+    kubectl("delete", "pod/cleaner")
+
+    # Short for claims, and above the threshold of eviction.
+    until("the node's reserve", lambda: (VOLUMES / ".reserve").stat().st_size == 192 << 20)
+    run("fallocate", f"--length={free_megabytes() - 332}M", directory / "large")
+    await_refusal("replacement", "no container may write")
+    expand("2Gi")
+    await_pod("replacement")
+    assert get("pod/reader")["status"]["containerStatuses"][0]["restartCount"] == 0
+    check_others("expanded")
+
+    # A file that is deleted but open counts too, and is gone with its writer.
+    apply("PersistentVolumeClaim", "hidden", {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}})
+    (directory / "large").unlink()
+    start_pod("hidden")
+    await_pod("hidden")
+    attempt("kubectl", "exec", "hidden", "--", "sh", "-c", "exec 3>/data/log; rm /data/log; cat /dev/zero >&3; sleep 60", timeout=DEADLINE)
+    await_event("hidden", "Killed container main")
+    check_others("hidden")
+
+
+def no_cow(cluster: Cluster) -> None:
+    """On btrfs a clone shares the blocks of files with and without `chattr +C`, and keeps the attribute."""
+    VOLUMES.mkdir(parents=True)
+    run("truncate", "--size=1G", "btrfs")
+    run("mkfs.btrfs", "--quiet", "btrfs")
+    run("mount", "-o", "loop", "btrfs", VOLUMES)
+    cluster.start(nodes=1)
+    tables = filled("source").directory() / "tables"
+    tables.mkdir()
+    (tables / "before").write_bytes(os.urandom(50 << 20))
+    run("chattr", "+C", tables)
+    (tables / "after").write_bytes(os.urandom(50 << 20))
+    run("sync", "--file-system", VOLUMES)
+    free = free_megabytes()
+
+    copy = Clone("copy", "source")
+    start_pod("copy")
+    await_pod("copy")
+
+    run("sync", "--file-system", VOLUMES)
+    assert free - free_megabytes() < 20
+    copied = copy.directory() / "tables"
+    assert ["C" in run("lsattr", "-d", copied / name).split()[0] for name in (".", "before", "after")] == [True, False, True]
+    assert (copied / "after").read_bytes() == (tables / "after").read_bytes()
 
 
 def clone(cluster: Cluster) -> None:
@@ -316,7 +425,7 @@ def figure(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    cases = {f"local_{case.__name__}": case for case in (trash, pressure, clone, pause, moves, figure)}
+    cases = {f"local_{case.__name__}": case for case in (trash, pressure, sizes, no_cow, clone, pause, moves, figure)}
     assert os.environ["CASE"] in cases, f"the cases are {list(cases)}"
 
     with lan() as (_, [program, weed]):

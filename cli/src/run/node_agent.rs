@@ -275,7 +275,7 @@ pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membersh
         },
         certificate_expiry: Some(membership.certificate_expiry()),
     };
-    site.config(flags)
+    Ok(Config { store_dir: Some(place.data_dir.join("store")), ..site.config(flags)? })
 }
 
 fn own_binary() -> anyhow::Result<PathBuf> {

@@ -40,6 +40,7 @@ impl Site<'_> {
             name: self.name,
             addresses: self.addresses,
             root_dir: self.root_dir,
+            store_dir: None,
             binary: self.binary,
             registration: RegistrationConfig {
                 zone: Some(self.zone.to_owned()).filter(|zone| !zone.is_empty()),

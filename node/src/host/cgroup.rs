@@ -19,6 +19,7 @@ mod allocatable;
 mod fencing;
 mod freezer;
 mod huge_pages;
+mod processes;
 mod sample;
 mod systemd;
 mod usage;

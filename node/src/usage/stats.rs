@@ -20,7 +20,7 @@ use crate::pod::storage::own_volumes;
 use crate::pod_spec::{PodKey, host_network};
 use crate::runtime::{ContainerState, Disk, Runtime, RuntimeError, Usage};
 use crate::volumes::disk_usage;
-use crate::volumes::persistent::{BuiltIn, VolumeUsage};
+use crate::volumes::persistent::VolumeUsage;
 
 pub(crate) mod interfaces;
 
@@ -51,8 +51,6 @@ pub(crate) struct PodStats {
     pub volumes: Vec<(String, Disk)>,
     /// Claims, inline CSI volumes and NFS volumes, as last measured.
     pub persistent: Vec<VolumeUsage>,
-    /// The volumes of the built-in class on that disk. Measured only for an eviction.
-    pub claims: Vec<(BuiltIn, Disk)>,
 }
 
 impl PodStats {
@@ -155,20 +153,6 @@ impl Collector {
             all.insert(uid, stats);
         }
         Ok(all)
-    }
-
-    /// Adds the claims to `stats`, which is keyed by pod uid.
-    pub(crate) async fn measure_claims(&self, stats: &mut BTreeMap<String, PodStats>) {
-        let device = async |path: &std::path::Path| tokio::fs::metadata(path).await.ok().map(|found| found.dev());
-        let (Some(host), own) = (&self.host, device(&self.config.root_dir).await) else { return };
-        for (uid, stats) in stats {
-            for volume in host.volumes.built_in(uid) {
-                if device(&volume.path).await == own {
-                    let disk = walk(volume.path.clone()).await;
-                    stats.claims.push((volume, disk));
-                }
-            }
-        }
     }
 
     async fn measure_on_host(&self, host: &HostParts, pod: &Pod, with_disk: bool, stats: &mut PodStats) {

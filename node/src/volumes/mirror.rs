@@ -33,8 +33,9 @@ const SETTLE_SECONDS: i64 = 2;
 /// ext4, btrfs and XFS update a file's change time at the first write through a mapping after a sync. tmpfs does not.
 const TRACKS_MAPPED_WRITES: [FsType; 3] = [EXT4_SUPER_MAGIC, BTRFS_SUPER_MAGIC, FsType(0x5846_5342)];
 
-/// Called for each entry and each chunk of data. Its error ends the pass.
-pub(super) type Check<'a> = &'a mut dyn FnMut() -> io::Result<()>;
+/// Called for each entry and each chunk of data, with 0, and before a file is copied without a reflink, with the bytes of disk
+/// space that this takes. Its error ends the pass.
+pub(super) type Check<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writers {
@@ -201,7 +202,10 @@ impl Pass<'_> {
 
         // Any earlier, new entries would inherit its default ACL and change its time.
         if self.writers == Writers::Paused {
-            file::copy_attributes(&File::open(path_of(pinned))?, metadata, &File::open(target)?)?;
+            let source = File::open(path_of(pinned))?;
+            let target = File::open(target)?;
+            file::copy_no_cow(&source, &target);
+            file::copy_attributes(&source, metadata, &target)?;
         }
         Ok(())
     }
@@ -211,7 +215,7 @@ impl Pass<'_> {
         if self.entries > ENTRIES_MAX {
             return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} files")));
         }
-        (self.check)()
+        (self.check)(0)
     }
 
     /// Returns whether any later write will alter the change time in `metadata`.
@@ -229,7 +233,7 @@ impl Pass<'_> {
             .truncate(false)
             .custom_flags(O_NOFOLLOW)
             .open(target)?;
-        file::copy_content(&source, metadata.len(), &target, self.check)?;
+        file::copy_content(&source, metadata, &target, self.check)?;
         file::copy_attributes(&source, metadata, &target)?;
         Ok(is_settled)
     }

@@ -80,6 +80,11 @@ impl Volumes {
                         .map_err(|why| failed(&volume.name, std::io::Error::other(why)))?;
                 }
             }
+            for mount in mounts.iter().filter(|own| own.read_only != Some(true)) {
+                persistent
+                    .admit_writer(pod, &mount.name)
+                    .map_err(|why| failed(&mount.name, std::io::Error::other(why)))?;
+            }
         }
         // Only a subPath is looked up in the volume.
         let Some(first) = mounts.iter().find(|own| own.sub_path.is_some() || own.sub_path_expr.is_some()) else {

@@ -15,6 +15,7 @@ pub(crate) use quorate_api::quorate::volumes::volume::VolumeId;
 use quorate_env::{Env, KeyedSemaphore, Scope, blocking};
 use quorate_node_network::events::Recorder;
 use quorate_reflector::client::{Client, Resource};
+use tokio::sync::{Notify, mpsc};
 
 use self::claim::Bound;
 use self::damaged::Damaged;
@@ -23,6 +24,7 @@ use self::monitor::Monitor;
 pub(crate) use self::monitor::VolumeUsage;
 pub(crate) use self::record::is_released_link;
 use self::record::{Key, Record, Stored};
+use self::sizes::{Ledger, SizeWatch, StopRequest};
 use self::space::Space;
 use super::{Failure, SetUpError, mount_table};
 use crate::config::Config;
@@ -51,20 +53,12 @@ mod reconstruct;
 mod record;
 mod release;
 mod requests;
+pub(crate) mod sizes;
 mod space;
 mod trash;
 
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
-
-/// A mounted volume of the built-in class.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BuiltIn {
-    pub(crate) claim: String,
-    pub(crate) path: PathBuf,
-    /// As the claim asked when it was mounted.
-    pub(crate) bytes: u64,
-}
 
 #[derive(Debug)]
 pub(crate) struct Persistent {
@@ -90,6 +84,12 @@ pub(crate) struct Persistent {
     confirmed_cluster: Mutex<Option<String>>,
     cgroup_root: String,
     space: Mutex<Space>,
+    /// Locked after `records`.
+    ledger: Mutex<Ledger>,
+    /// Wakes the watch over the claims' sizes.
+    claim_mounted: Notify,
+    stopper: Mutex<Option<mpsc::Sender<StopRequest>>>,
+    store_dir: Option<PathBuf>,
     /// Distinguishes this agent's scratch directories from leftovers.
     scratch_prefix: String,
     /// False while the trash is known to be empty, which spares the measurements.
@@ -194,6 +194,10 @@ impl Persistent {
             confirmed_cluster: Mutex::new(confirmed_cluster),
             cgroup_root: config.resources.cgroup_root.clone(),
             space: Mutex::new(Space { root: root.clone(), hard: config.eviction.hard.clone(), soft: None }),
+            ledger: Mutex::default(),
+            claim_mounted: Notify::new(),
+            stopper: Mutex::default(),
+            store_dir: config.store_dir.clone(),
             scratch_prefix,
             has_trash: AtomicBool::new(!is_simulated),
             is_purge_failing: AtomicBool::new(false),
@@ -212,6 +216,8 @@ impl Persistent {
         });
         if !is_simulated {
             this.find_orphans().await;
+            let sizes = SizeWatch::start(Arc::clone(&this)).await;
+            scope.spawn_lasting_until_cancelled("volume-sizes", Box::pin(sizes.run()));
             scope.spawn_until_cancelled("volume-copies", Arc::clone(&this).clean_up_copies());
             scope.spawn_lasting_until_cancelled("volume-trash", Arc::clone(&this).keep_space_free());
             scope.spawn_lasting_until_cancelled("volume-requests", Arc::clone(&this).follow_built_in(own_node.clone()));
@@ -306,15 +312,6 @@ impl Persistent {
             names.insert(key, record.directory.clone());
         }
         record.directory.clone()
-    }
-
-    pub(super) fn built_in(&self, uid: &str) -> Vec<BuiltIn> {
-        let records = self.records.lock();
-        let own = records.iter().filter(|((pod, _), _)| pod == uid).filter_map(|(_, record)| {
-            let (claim, bytes) = record.built_in.clone()?;
-            Some(BuiltIn { claim, path: self.volumes_dir().join(&record.id), bytes })
-        });
-        own.collect()
     }
 
     /// A volume of the pod for which the node has no attachment left.

@@ -29,6 +29,15 @@ pub(crate) fn disk_usage(path: &Path) -> (u64, u64) {
     measure(path, INODES_MAX)
 }
 
+pub(super) fn allocated_bytes(file: &std::fs::Metadata) -> u64 {
+    file.blocks().saturating_mul(BLOCK_BYTES)
+}
+
+/// All bytes and inodes.
+pub(super) fn whole_usage(path: &Path) -> [u64; 2] {
+    measure(path, u64::MAX).into()
+}
+
 /// A directory on the way from the top to the one that is open.
 struct Level {
     name: CString,
@@ -47,7 +56,7 @@ struct Tally {
 
 fn measure(path: &Path, inodes_max: u64) -> (u64, u64) {
     let Ok(found) = std::fs::symlink_metadata(path) else { return (0, 0) };
-    let bytes = found.blocks() * BLOCK_BYTES;
+    let bytes = allocated_bytes(&found);
     let mut tally = Tally { device: found.dev(), bytes, inodes: 1, inodes_max, linked: BTreeSet::new() };
     let Ok(top) = open(path, DIRECTORY, Mode::empty()) else { return (bytes, 1) };
 

@@ -64,6 +64,10 @@ impl Freezer {
         if self.is_v2 { self.has_line("cgroup.freeze", "0") } else { self.has_line("freezer.state", "THAWED") }
     }
 
+    pub(crate) fn processes(&self) -> BTreeSet<i32> {
+        super::processes::below(vec![self.directory.clone()])
+    }
+
     pub(crate) fn thaw(&self) {
         let written = std::fs::write(self.control_file(), if self.is_v2 { "0" } else { "THAWED" });
         if let Err(error) = written

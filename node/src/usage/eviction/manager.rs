@@ -12,7 +12,7 @@ use quorate_node_network::events::{Level, node_reference};
 
 use super::garbage::Garbage;
 use super::monitor::{Breach, Monitor};
-use super::victim;
+use super::{claims, victim};
 use crate::host::machine::{FileSystem, Levels};
 use crate::host::thresholds::{EvictionOptions, Signal};
 use crate::instruments::KUBELET;
@@ -64,6 +64,7 @@ pub(crate) async fn start(runner: PodRunner, shared: Arc<Shared>, scope: &Scope)
         runner,
         shared,
     };
+    claims::start(evictor.runner.clone(), evictor.shared.clone(), scope);
     // A series that starts at 0 shows its first eviction in a rate.
     for signal in Signal::ALL.map(Signal::name).into_iter().chain(LIMIT_SIGNALS) {
         KUBELET.evictions.with_label_values(&[signal]);
@@ -130,12 +131,32 @@ impl Evictor {
         }
         // The monitor skips a disk of size 0, so the trash causes neither an eviction nor disk pressure.
         let without_disks = Levels { node_disk: FileSystem::default(), image_disk: FileSystem::default(), ..levels };
-        let observed = if was_purging || self.is_purging_trash().await { without_disks } else { levels };
+        let is_purging = was_purging || self.is_purging_trash().await;
+        let observed = self.without_excess(levels).await.filter(|_| !is_purging).unwrap_or(without_disks);
         let now = self.runner.env.clock.now();
         let breach = self.monitor.observe(&observed, now);
         let pressure = self.monitor.pressure(now);
         self.shared.pressure.send_if_modified(|known| std::mem::replace(known, pressure) != pressure);
         Some((levels, breach))
+    }
+
+    /// Counts as free what claims use beyond their size. `None` while they are being measured.
+    async fn without_excess(&self, mut levels: Levels) -> Option<Levels> {
+        let Some(volumes) = self.runner.host.as_ref().and_then(|host| host.volumes.persistent()) else {
+            return Some(levels);
+        };
+        let free = [levels.node_disk.bytes, levels.node_disk.inodes].map(|level| level.left.unsigned_abs());
+        let [bytes, inodes] = volumes.credit_on_node_disk(free)?;
+
+        let add = |disk: &mut FileSystem| {
+            disk.bytes.left = disk.bytes.left.saturating_add_unsigned(bytes);
+            disk.inodes.left = disk.inodes.left.saturating_add_unsigned(inodes);
+        };
+        add(&mut levels.node_disk);
+        if [bytes, inodes] != [0; 2] && !self.collector.has_image_fs().await {
+            add(&mut levels.image_disk);
+        }
+        Some(levels)
     }
 
     async fn is_purging_trash(&self) -> bool {
@@ -201,13 +222,7 @@ impl Evictor {
     /// Evicts one pod and waits until its resources are free. Returns false if no pod may be evicted.
     async fn evict(&mut self, breach: Breach, is_disk: bool) -> Result<bool, RuntimeError> {
         let pods = self.active_pods();
-        let mut stats = self.collector.pods(&pods, is_disk).await?;
-        if is_disk {
-            self.collector.measure_claims(&mut stats).await;
-        }
-        for message in stats.values().flat_map(victim::overfull_claims) {
-            self.node_event("VolumeFull", message);
-        }
+        let stats = self.collector.pods(&pods, is_disk).await?;
         let has_image_fs = is_disk && self.collector.has_image_fs().await;
         let Some(pod) = victim::choose(&pods, &stats, breach.signal, has_image_fs) else { return Ok(false) };
         let key = PodKey::of(pod);

@@ -53,11 +53,6 @@ fn used(stats: &PodStats, signal: Signal, has_image_fs: bool) -> u64 {
             (true, false) => stats.logs_and_volumes(),
         }
     };
-    // A claim's request entitles it to so many bytes, and to no inodes.
-    let claimed =
-        stats.claims.iter().map(|(volume, disk)| Disk { bytes: disk.bytes.saturating_sub(volume.bytes), ..*disk });
-    let claimed = claimed.fold(Disk::default(), |sum, own| sum + own);
-    let disk = |on_image_fs: bool| if has_image_fs && on_image_fs { disk(true) } else { disk(on_image_fs) + claimed };
     match signal {
         Signal::MemoryAvailable => stats.memory_bytes,
         Signal::PidAvailable => stats.processes.unwrap_or(0),
@@ -86,16 +81,7 @@ pub(super) fn message(pod: &Pod, stats: Option<&PodStats>, breach: Breach) -> St
         let name = &stats.name;
         Some(format!("Container {name} was using {used}, request is {request}, has larger consumption of {resource}. "))
     });
-    std::iter::once(head).chain(offenders).chain(stats.into_iter().flat_map(overfull_claims)).collect()
-}
-
-/// An eviction frees nothing of these, so only a person can end the pressure.
-pub(super) fn overfull_claims(stats: &PodStats) -> impl Iterator<Item = String> {
-    let shown = |bytes: u64| Quantity::new(i64::try_from(bytes).unwrap_or(i64::MAX), Format::BinarySi);
-    stats.claims.iter().filter(|(volume, disk)| disk.bytes > volume.bytes).map(move |(volume, disk)| {
-        let (claim, used, request, path) = (&volume.claim, shown(disk.bytes), shown(volume.bytes), volume.path.display());
-        format!("Claim {claim} uses {used} of the node's disk, request is {request}; delete files in {path}, or delete the claim. ")
-    })
+    std::iter::once(head).chain(offenders).collect()
 }
 
 #[cfg(test)]
@@ -122,21 +108,6 @@ mod tests {
             order.push(PodKey::of(&victim).uid);
         }
         order
-    }
-
-    #[test]
-    fn a_claim_beyond_its_request_goes_first_and_is_named() {
-        let pod = |uid: &str| Arc::new(serde_json::from_value::<Pod>(json!({"metadata": {"uid": uid}})).unwrap());
-        let (pods, disk) = ([pod("idle"), pod("hog")], |bytes| Disk { bytes, inodes: 1 });
-        let claim = crate::volumes::persistent::BuiltIn { claim: "a/data".into(), path: "/v".into(), bytes: 10 << 20 };
-        let stats = BTreeMap::from([
-            ("idle".to_owned(), PodStats { volumes: vec![("tmp".into(), disk(1 << 20))], ..Default::default() }),
-            ("hog".to_owned(), PodStats { claims: vec![(claim, disk(20 << 20))], ..Default::default() }),
-        ]);
-        assert_eq!(choose(&pods, &stats, Signal::NodefsAvailable, false), Some(&pods[1]));
-        let named =
-            "Claim a/data uses 20Mi of the node's disk, request is 10Mi; delete files in /v, or delete the claim. ";
-        assert_eq!(overfull_claims(&stats["hog"]).collect::<String>(), named);
     }
 
     #[test]

@@ -5,10 +5,14 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use rustix::fs::{SeekFrom, XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr, ioctl_ficlone, seek};
+use rustix::fs::{
+    IFlags, SeekFrom, XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr, ioctl_ficlone, ioctl_getflags,
+    ioctl_setflags, seek,
+};
 use rustix::io::Errno;
 
 use super::Check;
+use crate::volumes::usage::allocated_bytes;
 
 /// Two of them fit into the processor's cache.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -24,19 +28,41 @@ pub(in crate::volumes) fn can_reflink(directory: &Path) -> io::Result<bool> {
     Ok(ioctl_ficlone(&target, &source).is_ok())
 }
 
+/// Copies btrfs' attribute `chattr +C`: it clones only between files that agree in it, and a file must be empty to change it.
+/// A failure costs only the reflink.
+pub(super) fn copy_no_cow(source: &File, target: &File) {
+    let (Ok(wanted), Ok(found)) = (ioctl_getflags(source), ioctl_getflags(target)) else { return };
+    if wanted.contains(IFlags::NOCOW) == found.contains(IFlags::NOCOW) {
+        return;
+    }
+
+    // It excludes compression, which the target may have inherited.
+    let flags = (found ^ IFlags::NOCOW) - IFlags::COMPRESSED;
+    if let Err(error) = ioctl_setflags(target, flags) {
+        tracing::debug!(%error, "cannot copy a file's attribute No_COW");
+    }
+}
+
 /// Without reflinks only the blocks that differ are written. That keeps holes, and does not wait for the disk's writeback.
-pub(super) fn copy_content(source: &File, length: u64, target: &File, check: Check<'_>) -> io::Result<()> {
+pub(super) fn copy_content(source: &File, metadata: &Metadata, target: &File, check: Check<'_>) -> io::Result<()> {
+    let length = metadata.len();
+    let before = target.metadata()?;
+    if before.len() == 0 {
+        copy_no_cow(source, target);
+    }
+
     target.set_len(length)?;
     if ioctl_ficlone(target, source).is_ok() {
         return Ok(());
     }
+    check(allocated_bytes(metadata).min(length).saturating_sub(allocated_bytes(&before)))?;
 
     let chunk_at = |offset: u64| usize::try_from(length - offset).map_or(CHUNK_BYTES, |rest| rest.min(CHUNK_BYTES));
     let mut wanted = vec![0; chunk_at(0)];
     let mut found = vec![0; chunk_at(0)];
     let mut offset = next_data(source, target, 0)?;
     while offset < length {
-        check()?;
+        check(0)?;
         let size = chunk_at(offset);
         match source.read_exact_at(&mut wanted[..size], offset) {
             // It was truncated meanwhile, which the next pass sees.

@@ -8,9 +8,9 @@ fn copied(before: impl Fn(&Path), between: impl Fn(&Path)) -> tempfile::TempDir 
     let mut mirror = mirror_in(home.path());
 
     before(&mirror.source);
-    mirror.pass(Writers::Running, &mut || Ok(())).unwrap();
+    mirror.pass(Writers::Running, &mut |_| Ok(())).unwrap();
     between(&mirror.source);
-    mirror.pass(Writers::Paused, &mut || Ok(())).unwrap();
+    mirror.pass(Writers::Paused, &mut |_| Ok(())).unwrap();
     home
 }
 
@@ -112,6 +112,21 @@ fn a_tree_that_is_too_deep_is_refused() {
     let mut mirror = mirror_in(home.path());
     fs::create_dir_all(mirror.source.join("d/".repeat(DEPTH_MAX + 1))).unwrap();
 
-    let error = mirror.pass(Writers::Running, &mut || Ok(())).unwrap_err();
+    let error = mirror.pass(Writers::Running, &mut |_| Ok(())).unwrap_err();
     assert_eq!(error.to_string(), "it has more than 128 levels of directories");
+}
+
+#[test]
+fn a_file_that_cannot_be_cloned_asks_for_its_space_before_it_is_written() {
+    let home = tempfile::tempdir().unwrap();
+    // No reflink crosses file systems, and tmpfs has none.
+    let elsewhere = tempfile::tempdir_in("/dev/shm").unwrap();
+    let mut mirror = Mirror { target: elsewhere.path().join("target"), ..mirror_in(home.path()) };
+    fs::write(mirror.source.join("table"), vec![1; 1 << 20]).unwrap();
+
+    let mut refuse = |needed: u64| if needed == 0 { Ok(()) } else { Err(io::Error::other(needed.to_string())) };
+    let error = mirror.pass(Writers::Running, &mut refuse).unwrap_err();
+
+    assert_eq!(error.to_string(), "1048576");
+    assert_eq!(fs::metadata(mirror.target.join("table")).unwrap().blocks(), 0);
 }

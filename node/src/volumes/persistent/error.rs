@@ -84,6 +84,10 @@ pub enum PersistentError {
     DirectoryMissing(PathBuf),
     #[error("a pod still uses the directory; the node tries again when that pod has stopped")]
     DirectoryInUse,
+    #[error("{0}")]
+    OverSize(String),
+    #[error("the node's disk is short of space, and the node is measuring the claim")]
+    Unmeasured,
     #[error("the volume's data is not in place yet; see the claim's events")]
     NotFilled,
     #[error("`quorate volume move` is moving the volume to another node")]

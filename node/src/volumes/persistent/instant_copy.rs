@@ -24,6 +24,8 @@ const PAUSE_BUDGET: Duration = Duration::from_secs(5);
 const LIVE_PASSES: usize = 2;
 /// Entries and chunks between two looks at the free space.
 const SPACE_CHECK_STEPS: u64 = 64;
+/// A file from this size on is copied in full only after a look at the free space.
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
 /// A node makes one copy at a time, so that no pod is paused twice and no two copies count on the same free space.
 const LOCK: &str = "copy/all";
 const FREE_SPACE: &str = "free some, for example with `quorate volume purge`";
@@ -75,11 +77,7 @@ impl Copier {
     fn new(scratch: Scratch, space: Space, names: &[String], clock: &Clock) -> Result<Self, CopyError> {
         let source = |name: &str| directories::path(&space.root, name);
         if !mirror::can_reflink(scratch.path())? {
-            let needed: u64 = names.iter().map(|name| disk_bytes(&source(name))).sum();
-            let spare = space.spare_bytes()?;
-            if needed > spare {
-                return Err(CopyError::NoSpace(needed - spare));
-            }
+            check_space(&space, names.iter().map(|name| disk_bytes(&source(name))).sum())?;
         }
 
         let mirrors = names.iter().map(|name| Mirror::new(&source(name), scratch.path().join(name), clock.clone()));
@@ -87,13 +85,18 @@ impl Copier {
         Ok(Self { scratch, mirrors, space })
     }
 
-    async fn pass(mut self, writers: Writers) -> io::Result<Self> {
+    async fn pass(mut self, writers: Writers) -> Result<Self, CopyError> {
         let abandoned = CancellationToken::new();
         let _abandon_on_drop = abandoned.clone().drop_guard();
 
         let work = move || {
             let mut steps = 0_u64;
-            let mut check = || {
+            let mut check = |needed: u64| {
+                // A file system that has reflinks can still refuse one.
+                if needed >= SPACE_CHECK_BYTES {
+                    check_space(&self.space, needed).map_err(io::Error::other)?;
+                }
+
                 steps += 1;
                 if steps.is_multiple_of(SPACE_CHECK_STEPS) && self.space.is_short() {
                     return Err(io::Error::other(format!("the node ran short of disk space; {FREE_SPACE}")));
@@ -103,8 +106,14 @@ impl Copier {
             self.mirrors.iter_mut().try_for_each(|mirror| mirror.pass(writers, &mut check))?;
             Ok(self)
         };
-        isolated::run(LOCK, work).await?
+        let passed: io::Result<Self> = isolated::run(LOCK, work).await?;
+        passed.map_err(|error| error.downcast().unwrap_or_else(CopyError::Io))
     }
+}
+
+fn check_space(space: &Space, needed: u64) -> Result<(), CopyError> {
+    let spare = space.spare_bytes()?;
+    if needed > spare { Err(CopyError::NoSpace(needed - spare)) } else { Ok(()) }
 }
 
 impl Persistent {
@@ -185,7 +194,7 @@ impl Persistent {
         Ok(())
     }
 
-    async fn cgroups(&self) -> io::Result<Cgroups> {
+    pub(super) async fn cgroups(&self) -> io::Result<Cgroups> {
         Cgroups::find(&self.cgroup_root, self.env.clock.clone()).await.map_err(io::Error::other)
     }
 

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::space::Space;
 use super::trash::{self, Entries};
-use super::{Persistent, PersistentError};
+use super::{Persistent, PersistentError, sizes};
 use crate::host::thresholds::Thresholds;
 use crate::volumes::isolated;
 
@@ -51,9 +51,13 @@ impl Persistent {
                 .is_ok_and(|(entries, remains)| !remains.is_empty() || !trash::expendable(&entries).is_empty())
         };
         let measured = isolated::within((&self.env.clock, MEASURE_LIMIT), "trash space", move || {
-            space.is_short() && can_free(&space)
+            space.capacity().ok().filter(|disk| disk.spare_bytes([0; 2]) == 0 && can_free(&space))
         });
-        measured.await.unwrap_or(false)
+        let Ok(Some(disk)) = measured.await else { return false };
+
+        // The trash does not pay for claims that exceed their size.
+        let credit = self.ledger.lock().credit(disk.free, self.env.clock.now());
+        credit.is_some_and(|credit| disk.spare_bytes(credit) == 0)
     }
 
     /// Makes no API call, so it works while the control plane is unreachable.
@@ -83,8 +87,17 @@ impl Persistent {
                 return outcome;
             }
         }
-        match trash::expendable(&entries).first() {
-            Some((id, entry)) => self.purge_early(id, entry, "the disk is short of space").await,
+
+        // A tenant who deletes a claim over its size does not displace the entries of others.
+        let first = self.on_disk(WHOLE, move |root| {
+            let fits = |(id, entry): &(&VolumeId, &TrashEntry)| {
+                sizes::files::read(root, &id.name).is_none_or(|(_, size)| entry.bytes <= size)
+            };
+            let first = trash::expendable(&entries).into_iter().min_by_key(fits);
+            Ok(first.map(|(id, entry)| (id.clone(), entry.clone())))
+        });
+        match first.await? {
+            Some((id, entry)) => self.purge_early(&id, &entry, "the disk is short of space").await,
             None => outcome,
         }
     }

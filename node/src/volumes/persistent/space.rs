@@ -11,10 +11,13 @@ use crate::volumes::remove;
 
 const SCRATCH: &str = "volumes/.scratch";
 /// What stays free above the eviction thresholds, up to [`MARGIN_BYTES_MAX`].
-const MARGIN_PERCENT: i64 = 2;
-const MARGIN_BYTES_MAX: i64 = 512 << 20;
+const MARGIN_PERCENT: u64 = 2;
+const MARGIN_BYTES_MAX: u64 = 512 << 20;
 /// What is left to the volumes on a disk of their own, where a write that fails is the first sign of shortage.
-const OWN_DISK_PERCENT: i64 = 10;
+const OWN_DISK_PERCENT: u64 = 10;
+/// For bytes and for inodes.
+const SIGNALS: [[Signal; 2]; 2] =
+    [[Signal::NodefsAvailable, Signal::ImagefsAvailable], [Signal::NodefsInodesFree, Signal::ImagefsInodesFree]];
 
 #[derive(Clone, Debug)]
 pub(super) struct Space {
@@ -23,35 +26,55 @@ pub(super) struct Space {
     pub(super) soft: Option<Thresholds>,
 }
 
+/// Bytes and inodes.
+pub(crate) type Amounts = [u64; 2];
+pub(super) const BYTES: usize = 0;
+pub(super) const INODES: usize = 1;
+pub(super) const RESOURCES: [usize; 2] = [BYTES, INODES];
+
+/// A measurement of the volumes' file system. Some do not count inodes, and have none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Capacity {
+    pub(super) whole: Amounts,
+    pub(super) free: Amounts,
+    /// What the trash and copies leave free.
+    pub(super) reserve: Amounts,
+    pub(super) margin: Amounts,
+    pub(super) is_own_disk: bool,
+}
+
+impl Capacity {
+    /// The free bytes above the reserve, with `credit` counted as free; 0 also if inodes are short.
+    pub(super) fn spare_bytes(&self, credit: Amounts) -> u64 {
+        let [bytes, inodes] =
+            RESOURCES.map(|at| self.free[at].saturating_add(credit[at]).saturating_sub(self.reserve[at]));
+        if self.whole[INODES] > 0 && inodes == 0 { 0 } else { bytes }
+    }
+}
+
 impl Space {
-    /// The free bytes above the reserve; 0 also if inodes are short.
-    pub(super) fn spare_bytes(&self) -> io::Result<u64> {
+    pub(super) fn capacity(&self) -> io::Result<Capacity> {
         let volumes = self.root.join("volumes");
         let found = nix::sys::statvfs::statvfs(&volumes)?;
         let is_own_disk = volumes.metadata()?.dev() != self.root.metadata()?.dev();
 
-        let spare = |free: u64, whole: u64, signals: [Signal; 2]| {
-            let whole = i64::try_from(whole).unwrap_or(i64::MAX);
-            let all = self.soft.iter().chain([&self.hard]);
-            let threshold = all.flat_map(|own| signals.map(|signal| own.least(signal, whole))).max().unwrap_or(0);
-            let margin = (whole / 100 * MARGIN_PERCENT).min(MARGIN_BYTES_MAX);
-            let reserve = if is_own_disk { whole / 100 * OWN_DISK_PERCENT } else { threshold.saturating_add(margin) };
-            free.saturating_sub(reserve.unsigned_abs())
-        };
-
-        // Some file systems do not count inodes.
-        let inodes =
-            spare(found.files_available(), found.files(), [Signal::NodefsInodesFree, Signal::ImagefsInodesFree]);
-        if found.files() > 0 && inodes == 0 {
-            return Ok(0);
-        }
-
         let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-        Ok(spare(
-            bytes(found.blocks_available()),
-            bytes(found.blocks()),
-            [Signal::NodefsAvailable, Signal::ImagefsAvailable],
-        ))
+        let whole = [bytes(found.blocks()), found.files()];
+        let free = [bytes(found.blocks_available()), found.files_available()];
+        let margin = whole.map(|whole| (whole / 100 * MARGIN_PERCENT).min(MARGIN_BYTES_MAX));
+
+        let reserve = RESOURCES.map(|at| {
+            let signed = i64::try_from(whole[at]).unwrap_or(i64::MAX);
+            let all = self.soft.iter().chain([&self.hard]);
+            let threshold = all.flat_map(|own| SIGNALS[at].map(|signal| own.least(signal, signed))).max().unwrap_or(0);
+            if is_own_disk { whole[at] / 100 * OWN_DISK_PERCENT } else { threshold.unsigned_abs() + margin[at] }
+        });
+        Ok(Capacity { whole, free, reserve, margin, is_own_disk })
+    }
+
+    /// The free bytes above the reserve; 0 also if inodes are short.
+    pub(super) fn spare_bytes(&self) -> io::Result<u64> {
+        Ok(self.capacity()?.spare_bytes([0; 2]))
     }
 
     pub(super) fn is_short(&self) -> bool {
