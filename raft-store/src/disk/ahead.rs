@@ -12,7 +12,7 @@ use super::DiskError;
 use super::rocks_state::io_error;
 
 /// What the system counts a file's space in.
-const BLOCK_BYTES: u64 = 512;
+pub(super) const BLOCK_BYTES: u64 = 512;
 
 /// See the module.
 #[derive(Debug, Default)]

@@ -2,6 +2,9 @@
 //! program may take that, too: then they go where space and memory were held ahead for them (`disk::ahead`, the buffers of log
 //! and state), and files are written only once there is room again. See docs/operations/README.md.
 
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,9 +12,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
-use quorate_env::Clock;
+use quorate_env::{Clock, Random};
 use tokio::sync::Notify;
 
+use crate::disk::ahead::BLOCK_BYTES;
 use crate::disk::{DiskError, rocks_state::io_error};
 
 /// What found the disk full is tried again after this.
@@ -23,6 +27,7 @@ const SMALL_DISK_BYTES: u64 = 2 << 30;
 /// On a small disk this part of it instead. The log opens a file of some 20 MB before it can let go of the last one.
 const RESERVE_PART: u64 = 4;
 const RESERVE_FILE: &str = "RESERVE";
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// How much room there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,9 +170,30 @@ impl Reserve {
     fn take(&self, file: &Path, bytes: u64) -> std::io::Result<()> {
         let aside = self.directory.join(format!("{RESERVE_FILE}.new"));
         let length = i64::try_from(bytes).unwrap_or(i64::MAX);
-        posix_fallocate(&std::fs::File::create(&aside)?, 0, length)?;
-        std::fs::rename(&aside, file)
+        let mut taken = File::create(&aside)?;
+        let allocated = posix_fallocate(&taken, 0, length).map_err(Into::into).and_then(|()| occupy(&mut taken));
+        if allocated.is_err() {
+            // A part of it would never be given up.
+            std::fs::remove_file(&aside)?;
+        }
+        allocated.and_then(|()| std::fs::rename(&aside, file))
     }
+}
+
+/// ZFS allocates nothing for `fallocate` and compresses zeros, so a file without blocks is filled with random bytes.
+fn occupy(file: &mut File) -> std::io::Result<()> {
+    let found = file.metadata()?;
+    if found.blocks() * BLOCK_BYTES >= found.len() / 2 {
+        return Ok(());
+    }
+
+    let random = Random::seeded(found.ino());
+    let mut chunk = vec![0; CHUNK_BYTES];
+    for _chunk in 0..found.len() / CHUNK_BYTES as u64 {
+        random.fill(&mut chunk);
+        file.write_all(&chunk)?;
+    }
+    Ok(())
 }
 
 /// See the module. Shared by all that write or ask.
@@ -323,6 +349,17 @@ mod tests {
             room.set_space(disk.space(Space::Ample), disk.allowance());
             assert_eq!(room.take(5), room.space() == Space::Ample, "{available}");
         }
+    }
+
+    #[test]
+    fn a_reserve_without_blocks_is_filled() {
+        let mut file = tempfile::tempfile().unwrap();
+        file.set_len(1 << 20).unwrap();
+
+        occupy(&mut file).unwrap();
+
+        let found = file.metadata().unwrap();
+        assert_eq!((found.len(), found.blocks() * BLOCK_BYTES >= 1 << 20), (1 << 20, true));
     }
 
     #[test]
