@@ -9,6 +9,7 @@ mod schedule;
 mod shipper;
 mod snapshots;
 mod status;
+mod volume_keys;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -163,6 +164,7 @@ impl Backups {
                 _changed = targets.changed() => {}
                 () = async { drop(leadership.wait_for(|now| !now.is_self).await) } => {}
                 () = self.upload(target.clone()) => {}
+                () = volume_keys::report(target.as_ref().map(|target| &target.destination), &self.store, &self.env.clock) => {}
             }
             if let Some(target) = target {
                 self.store.report_kept_keys(&target.destination.bucket.url.to_string(), &KeptKeys::new());

@@ -7,15 +7,17 @@ use anyhow::Context;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use jiff::Timestamp;
+use quorate_raft_store::KeyId;
+use quorate_raft_store::backup::KeptKeys;
 use ring::hmac;
 
 use crate::Damaged;
 use crate::bucket::Bucket;
-use crate::keys::Secret;
+use crate::keys::{Keys, Secret};
 use crate::offsite::Offsite;
 use crate::retention::Retention;
 
-const FOLDER: &str = "volumes";
+pub(crate) const FOLDER: &str = "volumes";
 const KEY_ID_DIGITS: usize = 8;
 
 /// Names are relative to the folder. The recovery keys cannot be read from it.
@@ -113,6 +115,20 @@ impl VolumeBucket {
     pub async fn folders(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         self.bucket.folders_in(&path(folder)).await
     }
+}
+
+/// Those of `keys` for which a volume has a repository, whose name is `KEY-NUMBER`.
+pub(crate) async fn needed_keys(bucket: &Bucket, keys: &Keys) -> anyhow::Result<KeptKeys> {
+    let known: Vec<(String, KeyId)> = keys.secrets.iter().map(key_id).zip(keys.ids().map(KeyId)).collect();
+    let mut needed = KeptKeys::new();
+
+    for volume in bucket.folders_in(&path("")).await? {
+        for repository in bucket.folders_in(&path(&volume)).await? {
+            let key = repository.split_once('-').and_then(|(key, _)| known.iter().find(|(name, _)| name == key));
+            needed.extend(key.map(|(_, id)| Some(*id)));
+        }
+    }
+    Ok(needed)
 }
 
 fn path(name: &str) -> String {

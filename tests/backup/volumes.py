@@ -156,6 +156,8 @@ def backup(cluster: Cluster) -> None:
     repository = claim.repository()
     add_key()
     cluster.restart_member("m0")
+    needed = until("the status names the volumes' key", lambda: re.search(r"/volumes need key (\w+)\n", cluster.quorate("status")))
+    until("a new key is in use", lambda: re.search(f"new snapshots are encrypted with key (?!{needed[1]})", cluster.quorate("status")))
     claim.back_up()
     assert claim.repository() != repository and bucket.objects(f"{repository}/snapshots")
 
