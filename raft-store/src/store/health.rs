@@ -6,7 +6,7 @@ use super::Store;
 use crate::cluster::bootstrap::member_id;
 use crate::cluster::peer::proto;
 use crate::cluster::progress::API_UNREACHABLE;
-use crate::status::{MemberId, VirtualIpReport};
+use crate::status::{MemberId, Role, StoreStatus, VirtualIpReport};
 
 impl Store {
     /// Why clients should prefer another member. It may still serve reads: see [`Store::is_ready`].
@@ -62,6 +62,20 @@ impl Store {
     /// Names the live members whose API port accepts no connection from this one.
     pub fn report_unreachable_apis(&self, members: Vec<MemberId>) {
         self.0.members.update_own(|own| own.unreachable_apis = members);
+    }
+
+    /// As [`Store::status`], for an administrator who counts voters. A new one stays `Joining` until its promotion is applied
+    /// and no joint configuration is left: before that, the loss of one old voter can still cost the quorum.
+    pub fn settled_status(&self) -> StoreStatus {
+        let (mut status, applied) = (self.status(), self.0.machine.membership());
+        let Some(settled) = applied.membership().get_joint_config().first() else { return status };
+
+        for member in &mut status.members {
+            if member.role == Role::Voter && !settled.contains(&member.id) {
+                member.role = Role::Joining;
+            }
+        }
+        status
     }
 
     /// Whether this member was added to a running cluster. Those of a bootstrap or a restore were not.
