@@ -64,8 +64,9 @@ pub enum OpenError {
     Outlived { path: PathBuf, cluster: String, peer: String },
     #[error(
         "{path} holds no cluster, but {member} was a member of cluster {cluster}, whose nodes would stop their pods for an \
-         empty one. Move the store back, or restore it: `quorate snapshot restore DATA-DIR --data-dir DATA-DIR --name NAME`. \
-         To begin an empty cluster, start with --ignore-cluster {cluster}"
+         empty one. Move the store back. If it is lost and most members still have theirs, restore nothing: start those, and use \
+         `quorate member replace`. If all are lost, run `quorate snapshot restore DATA-DIR --data-dir DATA-DIR --name NAME` on \
+         one member only, with its --initial-members. To begin an empty cluster, start with --ignore-cluster {cluster}"
     )]
     StoreMissing { path: PathBuf, member: String, cluster: String },
     #[error(

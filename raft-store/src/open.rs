@@ -28,7 +28,7 @@ use crate::cluster::lineage::{self, Lineage};
 use crate::cluster::members::Members;
 use crate::cluster::membership::Rules;
 use crate::cluster::membership::change::Changer;
-use crate::cluster::membership_check::Admission;
+use crate::cluster::membership_check::{self, Admission};
 use crate::cluster::older_peer;
 use crate::cluster::peer::link::{Links, Network, Purpose};
 use crate::cluster::peer::network::Connector;
@@ -43,7 +43,7 @@ use crate::config::Config;
 use crate::disk::directory::{self, Identity, Lock, RestoreMark};
 use crate::disk::rocks_state::io_error;
 use crate::disk::space_guard::Room;
-use crate::disk::{DiskError, envelope};
+use crate::disk::{Disk, DiskError, envelope};
 use crate::error::OpenError;
 use crate::metrics::Metrics;
 use crate::model::Revision;
@@ -114,7 +114,8 @@ pub(crate) struct Parts {
 /// Open everything and join the group.
 pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts, OpenError> {
     config.validate()?;
-    expect_store(&config)?;
+    let is_missing = matches!(config.disk, Disk::RocksDb) && directory::is_vacant(&config.data_dir);
+    expect_store(&config, is_missing)?;
     if let Err(refusal) = older_peer::ask_listed(&listed_others(&config), &links_of(&config, &env)).await
         && !has_risen(&config, &env).await
     {
@@ -122,16 +123,19 @@ pub(crate) async fn open(config: Config, env: Env, scope: Scope) -> Result<Parts
     }
     loop {
         // A member that has just been told its number, or a later revision to be restored at, begins anew with that.
-        if let Some(parts) = Box::pin(open_once(config.clone(), env.clone(), &scope)).await? {
+        let opened = Box::pin(open_once(config.clone(), env.clone(), &scope)).await;
+        if is_missing && matches!(opened, Err(OpenError::StoreMissing { .. })) {
+            directory::remove_unused(&config.data_dir);
+        }
+        if let Some(parts) = opened? {
             return Ok(parts);
         }
     }
 }
 
-/// Refuses before the directory is created, so that the one that is missing can be moved back. Among several members, the
-/// first meeting decides.
-fn expect_store(config: &Config) -> Result<(), OpenError> {
-    let is_missing = config.members().len() == 1 && !config.data_dir.join(directory::LOG).exists();
+/// Refuses a member that is alone for good before its directory is created. Any other first hears its peers.
+fn expect_store(config: &Config, is_missing: bool) -> Result<(), OpenError> {
+    let is_missing = is_missing && config.initial_members.is_empty();
     let Some(cluster) = config.former_cluster().filter(|_| is_missing) else { return Ok(()) };
 
     Err(OpenError::StoreMissing {
@@ -268,6 +272,10 @@ impl Opening {
             let noted = match &formed {
                 Ok(Formed::AwaitedAs(id)) => parts.writer.put_meta(directory::NUMBER, envelope::seal(id)).await,
                 Ok(Formed::RestoredLater(mark)) => parts.writer.run(mark.operations()).await,
+                Err(OpenError::Removed { .. }) => {
+                    membership_check::mark_removed(&parts.writer, &parts.clock).await;
+                    Ok(())
+                }
                 Ok(Formed::Belongs) | Err(_) => Ok(()),
             };
             parts.close(false).await;

@@ -24,7 +24,7 @@ pub(crate) struct Recover {
     /// The data directory of the stopped member.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Go on although the member was fenced or rolled back, or a quorum of the others accepts connections.
+    /// Go on although the member was fenced, removed or rolled back, or a quorum of the others accepts connections.
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

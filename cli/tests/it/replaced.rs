@@ -44,6 +44,8 @@ async fn neither_an_empty_nor_a_replaced_store_is_taken_for_the_cluster() {
     fs::rename(at("m1/store"), at("original")).unwrap();
     let refused = refusal(server(""));
     assert!(refused.ends_with(&format!("start with --ignore-cluster {original}")), "{refused}");
+    let peer = free_address();
+    assert_eq!(refusal(server(&format!(" --listen-peer {peer} --initial-members m1={peer}"))), refused);
     assert!(!at("m1/store").exists());
 
     said(run("snapshot restore saved --data-dir m1 --name m1"));

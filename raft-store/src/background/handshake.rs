@@ -17,7 +17,7 @@ use crate::cluster::election::Elections;
 use crate::cluster::lineage::Lineage;
 use crate::cluster::members::{self, MEET_EVERY};
 use crate::cluster::membership::change::Changer;
-use crate::cluster::membership_check::Admission;
+use crate::cluster::membership_check::{self, Admission};
 use crate::cluster::older_peer;
 use crate::cluster::peer::link::{Failure, Purpose};
 use crate::cluster::peer::proto::member_event::Event;
@@ -109,6 +109,9 @@ impl Meeting {
                     || distrusted >= DISTRUSTED_ROUNDS)
             {
                 self.admission.close();
+                if matches!(why, OpenError::Removed { .. }) {
+                    membership_check::mark_removed(&self.writer, leader.clock()).await;
+                }
                 self.changer.group.members.dismiss(why);
                 return;
             }

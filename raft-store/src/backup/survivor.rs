@@ -16,7 +16,7 @@ use super::restore::{self, Restore, Restored};
 use super::save::{self, Contents};
 use super::{BackupError, Landing, Summary, bump, etcd_commands, tail};
 use crate::cluster::lineage::record::Record;
-use crate::cluster::rollback;
+use crate::cluster::{membership_check, rollback};
 use crate::disk::directory::{self, Lock};
 use crate::disk::log::{LogDisk, RocksLog};
 use crate::disk::rocks_state::RocksState;
@@ -56,12 +56,15 @@ impl Survivor {
         Ok(survivor)
     }
 
-    /// Fails for a member that was fenced, or found to be an older copy: its data may not be what the cluster had.
+    /// Fails for a member that was fenced, removed, or found to be an older copy: its data may not be what the cluster had.
     pub fn expect_sound(&self) -> Result<(), BackupError> {
         if let Some(detail) = fence::load(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))? {
             return Err(OpenError::Fenced { path: self.path.clone(), detail }.into());
         }
         Record::load(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))?.expect_unfenced(&self.path)?;
+        if membership_check::was_removed(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))? {
+            return Err(OpenError::Removed { name: self.name.clone(), path: self.path.clone() }.into());
+        }
         Ok(rollback::expect_unmarked(&*self.log, &self.path)?)
     }
 

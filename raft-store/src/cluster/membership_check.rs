@@ -12,9 +12,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
+use quorate_env::Clock;
 
 use crate::cluster::members::Members;
 use crate::disk::log::LogDisk;
@@ -25,6 +27,10 @@ use crate::status::cluster_id;
 
 /// Beside the log, because it must be as durable as votes are.
 const STANDING: &str = "standing";
+/// Only a recovery reads it: the member itself learns of its removal from the others at each start.
+const REMOVED: &str = "removed";
+/// On a full disk the write waits for space, and a removed member must exit all the same.
+const MARK_LIMIT: Duration = Duration::from_secs(2);
 /// The tag of a member that does not know its cluster yet.
 const UNKNOWN: u64 = 0;
 
@@ -202,6 +208,17 @@ impl Admission {
         *self.standing.lock() = new;
         Ok(())
     }
+}
+
+/// Notes that the cluster has gone on without this member, so that it is not recovered from by mistake.
+pub(crate) async fn mark_removed(writer: &Writer, clock: &Clock) {
+    if !matches!(clock.timeout(MARK_LIMIT, writer.put_meta(REMOVED, envelope::seal(&true))).await, Ok(Ok(()))) {
+        tracing::warn!("the data directory was not marked as that of a removed member");
+    }
+}
+
+pub(crate) fn was_removed(log: &dyn LogDisk) -> Result<bool, DiskError> {
+    Ok(log.meta(REMOVED)?.is_some())
 }
 
 fn tag_of(cluster: u128) -> u64 {

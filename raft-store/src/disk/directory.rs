@@ -111,6 +111,22 @@ pub fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
     )))
 }
 
+/// Whether no store has ever been opened at `path`.
+pub(crate) fn is_vacant(path: &Path) -> bool {
+    [LOG, STATE, FORMAT_FILE].iter().all(|name| matches!(path.join(name).try_exists(), Ok(false)))
+}
+
+/// Takes back what a refused start has made in a vacant place, so that a store can be moved or restored there.
+pub(crate) fn remove_unused(path: &Path) {
+    let folders = [LOG, STATE].into_iter().try_for_each(|name| std::fs::remove_dir_all(path.join(name)));
+    let files = || [FORMAT_FILE, LOCK_FILE].into_iter().try_for_each(|name| std::fs::remove_file(path.join(name)));
+
+    // The last step fails for a mount point, which may stay.
+    if let Err(error) = folders.and_then(|()| files()).and_then(|()| std::fs::remove_dir(path)) {
+        tracing::debug!(%error, "the unused store was not removed");
+    }
+}
+
 /// Lock a directory that exists, without a write.
 pub(crate) fn lock_existing(path: &Path) -> Result<Lock, OpenError> {
     let disk = |error| OpenError::of_disk(path, io_error(error));

@@ -224,3 +224,19 @@ async fn a_reader_that_stops_keeps_nobody_from_closing() {
     assert!(end.is_err(), "a part is not the whole");
     open(config).await.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_member_is_no_source_of_a_recovery() {
+    let members = Members::new(&["a", "b"]);
+    let stores = open_all(&members).await;
+    let removed = stores["b"].status().member;
+    eventually("it is removed", async || stores["a"].remove_member(removed, false).await.is_ok()).await;
+    Env::real().clock.timeout(PATIENCE, stores["b"].dismissed()).await.unwrap();
+    close(stores).await;
+
+    let (directory, random) = (members.directory.path(), Random::from_os());
+    let open =
+        |name| backup::Survivor::open(&directory.join(name), &directory.join("copy"), &Sealing::default(), &random);
+    open("a").unwrap();
+    assert!(open("b").unwrap_err().to_string().starts_with("member b was removed from its cluster"));
+}
