@@ -103,18 +103,25 @@ impl Survey {
             self.marked = archived;
         }
 
-        let segments = backup::segments(&folder)?;
-        self.keys.retain(|segment, _| segments.binary_search(segment).is_ok());
-        for [segment, next] in segments.array_windows() {
-            self.keys.entry(segment.clone()).or_insert_with(|| {
-                // Earlier releases changed the key within a segment.
-                let first = segment.keys().next();
-                if first == next.keys().next() { first.into_iter().collect() } else { segment.keys().collect() }
-            });
+        let (mut known, mut needed) = (std::mem::take(&mut self.keys), KeptKeys::new());
+        // A restore to before the last one needs the folders of earlier clusters.
+        let entries = std::fs::read_dir(root).with_context(|| root.display().to_string())?;
+        for path in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
+            // Another folder, such as `lost+found`, need not be readable.
+            let segments =
+                if path == folder { backup::segments(&path)? } else { backup::segments(&path).unwrap_or_default() };
+            for [segment, next] in segments.array_windows() {
+                let keys = known.remove(segment).unwrap_or_else(|| {
+                    // Earlier releases changed the key within a segment.
+                    let first = segment.keys().next();
+                    if first == next.keys().next() { first.into_iter().collect() } else { segment.keys().collect() }
+                });
+                needed.extend(&keys);
+                self.keys.insert(segment.clone(), keys);
+            }
+            needed.extend(segments.last().and_then(|segment| segment.keys().next()));
         }
-
-        let latest = segments.last().and_then(|segment| segment.keys().next());
-        Ok(self.keys.values().flatten().copied().chain(latest).collect())
+        Ok(needed)
     }
 }
 

@@ -17,6 +17,8 @@ use crate::offsite::Offsite;
 /// Between two offers of this member's key, and between two attempts before the first.
 const OFFER_EVERY: Duration = Duration::from_secs(1);
 const FIRST_OFFER_EVERY: Duration = Duration::from_millis(100);
+/// In a new cluster, another member may be the only one with a key.
+const PEERS_OFFER_WITHIN: Duration = Duration::from_secs(5);
 
 /// `--snapshot-dir` and `--archive-dir`.
 #[derive(Clone, Debug, Default)]
@@ -63,18 +65,23 @@ pub(super) struct Member {
 
 impl Member {
     async fn offer_key(self, offsite: Offsite) {
+        let mut first_offer = None;
         loop {
             let status = self.store.status();
             if status.ready && status.cluster_id.is_some() && status.feature_level > 0 {
+                let waited = self.env.clock.now() - *first_offer.get_or_insert(self.env.clock.now());
                 let recovery_key = offsite.recovery_key();
                 let has_bucket = offsite.is_expected(&self.store).await;
                 let is_resolved = recovery_key.is_some() || !has_bucket || offsite.health().is_some();
 
                 // A store that cannot be written is reported elsewhere.
-                if let Err(error) = self.store.offer_copy_key(recovery_key, has_bucket).await {
+                let offered = self.store.offer_copy_key(recovery_key, has_bucket).await;
+                if let Err(error) = &offered {
                     tracing::debug!(%error, "the record of the key for snapshots is not current");
                 }
-                if is_resolved {
+
+                let may_come = status.members.len() > 1 && status.sealing.is_some() && waited < PEERS_OFFER_WITHIN;
+                if is_resolved && offered.is_ok() && (!may_come || self.store.copy_key_status().is_some()) {
                     self.has_key.send_replace(true);
                 }
             }

@@ -304,6 +304,22 @@ async fn an_archive_that_is_ahead_of_the_store_is_moved_aside() {
     assert_eq!(directory::list(&lab.at("archive")).unwrap().len(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_an_earlier_clusters_archive_are_reported() {
+    let lab = Lab::with_directories();
+    let archive = lab.at("archive").display().to_string();
+
+    for (number, needed) in [(1, &[1][..]), (2, &[1, 2])] {
+        let store = lab.open(Config { sealing: sealing(&[given(number)]), ..Config::in_memory("a") }).await;
+        let scope = lab.start(&store);
+        lab.put_and_archive(&store, "a").await;
+
+        let wanted: KeptKeys = needed.iter().map(|number| Some(given(*number).id())).collect();
+        lab.until("the keys of all folders", || store.kept_keys().get(&archive) == Some(&wanted)).await;
+        scope.cancel();
+    }
+}
+
 /// `QUORATE_WRITE_GOLDEN=1` writes the files of a new format, into a folder that does not exist yet.
 #[tokio::test(start_paused = true)]
 async fn the_golden_copies_restore() {
