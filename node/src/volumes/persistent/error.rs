@@ -102,7 +102,9 @@ pub enum PersistentError {
          them, run `kubectl annotate --overwrite node {node} {answer}`"
     )]
     RollCall { node: String, answer: String },
-    #[error("{0} is neither there nor in the trash; mount its disk, or run `quorate volume recover --from-backup`")]
+    #[error(
+        "{0} is neither there nor in the trash; mount its disk, or run `quorate volume recover` with --from-node or --from-backup"
+    )]
     NotKept(PathBuf),
     #[error("the source claim was not copied: {0}")]
     Clone(String),

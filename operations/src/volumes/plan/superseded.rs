@@ -3,6 +3,7 @@
 use anyhow::{Context, bail, ensure};
 use quorate_api::quorate::volumes::annotations;
 use quorate_api::quorate::volumes::holdings::Holding;
+use quorate_api::quorate::volumes::node::trash;
 use quorate_api::quorate::volumes::volume::{self, Fill};
 use serde_json::Value;
 
@@ -53,8 +54,24 @@ pub(super) fn transfer(
         bail!("its data is on node {wanted:?}, which {why}; {OVERRIDES}");
     };
 
+    ensure!(
+        fill != Fill::Kept || options.skips_checks || has_copy(target, volume),
+        "node {wanted:?} reports no copy of it; `quorate volume list` shows the nodes that do, and --skip-checks takes this one anyway"
+    );
+
     let pods = group.pods.iter().copied().filter(|pod| pod["spec"]["nodeName"] != wanted).cloned().collect();
     Ok(Transfer { volumes: vec![volume.clone()], target: target.clone(), pods, fill, is_whole: true })
+}
+
+/// Taking another node would retire the copies that exist.
+fn has_copy(node: &Value, volume: &Value) -> bool {
+    let reported = annotations(node);
+    // The owner does not report a directory that has never moved.
+    let is_unmoved = owner(volume) == Some(name(node)) && Fill::of(&annotations(volume)).is_none();
+
+    is_unmoved
+        || Holding::of(&reported, name(volume)).is_some_and(|holding| holding.has_data)
+        || trash(&reported).keys().any(|id| id.name == name(volume))
 }
 
 fn newest_holder<'a>(cluster: &'a Cluster, volume: &Value) -> anyhow::Result<&'a str> {

@@ -181,4 +181,9 @@ fn a_superseded_volume_gets_the_newest_directory_unless_the_user_gives_it_up() {
     assert!(planned(&cluster, Mode::Recover, Some("db")).ends_with("--from-backup or --from-node NODE"));
     assert_eq!(recovered(&cluster, Some(Origin::Backup)), "backup on a");
     assert_eq!(recovered(&cluster, Some(Origin::Node("b".to_owned()))), "kept on b");
+
+    cluster.nodes[1]["metadata"]["annotations"].as_object_mut().unwrap().remove(HOLDING);
+    let mistyped = Options { origin: Some(Origin::Node("b".to_owned())), ..options(Mode::Recover, Some("db")) };
+    assert!(outcome(&cluster, &mistyped).contains("reports no copy of it"));
+    assert_eq!(outcome(&cluster, &Options { skips_checks: true, ..mistyped }), "db>b");
 }
