@@ -161,6 +161,11 @@ async fn pruning_removes_the_snapshot_of_an_interrupted_backup_but_not_a_users_o
     for content in ["own", "interrupted"] {
         assert_eq!(append(&folder, "POST", &format!("snapshots/{}", id(content)), content).await, 200);
     }
+    // The bucket dates its objects in milliseconds, and a marker of the verified backup's own time is spared.
+    let (clock, marked) = (quorate_env::Clock::real(), folder.upload_markers().await.unwrap()[0].modified);
+    while clock.wall().as_millisecond() <= marked.as_millisecond() {
+        tokio::task::yield_now().await;
+    }
     store(&folder, &backup(1)).await;
 
     maintenance::forget(&folder, &backup(1)).await.unwrap();

@@ -48,7 +48,7 @@ impl Target {
         let mut parts: Vec<&str> = uri.path().trim_matches('/').split('/').collect();
         parts.drain(..if parts[0] == "api" { 2 } else { 3 });
         let mut namespace = String::new();
-        if parts[0] == "namespaces" && parts.len() > 2 {
+        if parts.len() > 2 && parts[0] == "namespaces" {
             parts[1].clone_into(&mut namespace);
             parts.drain(..2);
         }
