@@ -1,13 +1,17 @@
-//! The space of files that are deleted but still open, such as a log that was removed under its writer. No walk finds them.
+//! The space of files that are deleted but still open or mapped, such as a log that was removed under its writer. No walk finds them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::fs::{self, File, Metadata};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use nix::fcntl::{OFlag, open};
+use nix::sys::stat::Mode;
+
 use super::usage::allocated_bytes;
 
-/// Of the files that these processes have opened through a mount of the directory `name`, or of one below it.
+/// Of the files that these processes have opened or mapped through a mount of the directory `name`, or of one below it.
 pub(super) fn bytes(processes: &BTreeSet<i32>, name: &str) -> u64 {
     let mut files = BTreeMap::new();
     for process in processes.iter().map(|pid| PathBuf::from(format!("/proc/{pid}"))) {
@@ -17,19 +21,28 @@ pub(super) fn bytes(processes: &BTreeSet<i32>, name: &str) -> u64 {
             continue;
         }
 
-        for descriptor in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
-            // The mount comes first: the file may be on a server that does not answer.
-            let info = fs::read_to_string(process.join("fdinfo").join(descriptor.file_name())).unwrap_or_default();
-            let mount = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
-            if mount.is_some_and(|mount| mounts.contains(mount.trim()))
-                && let Ok(file) = fs::metadata(descriptor.path())
-                && file.nlink() == 0
-            {
-                files.insert(file.ino(), allocated_bytes(&file));
-            }
+        let links = ["fd", "map_files"].into_iter().filter_map(|kind| fs::read_dir(process.join(kind)).ok());
+        for file in links.flatten().flatten().filter_map(|link| deleted_file(&link.path(), &mounts)) {
+            files.insert((file.dev(), file.ino()), allocated_bytes(&file));
         }
     }
     files.into_values().fold(0, u64::saturating_add)
+}
+
+/// What a link in `/proc` leads to, if that has no name left and is on one of these mounts.
+fn deleted_file(link: &Path, mounts: &BTreeSet<&str>) -> Option<Metadata> {
+    if !fs::read_link(link).ok()?.as_os_str().as_encoded_bytes().ends_with(b" (deleted)") {
+        return None;
+    }
+
+    // The mount comes first: the file may be on a server that does not answer.
+    let file = File::from(open(link, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).ok()?);
+    let info = fs::read_to_string(format!("/proc/thread-self/fdinfo/{}", file.as_raw_fd())).ok()?;
+    let mount = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?;
+    if !mounts.contains(mount.trim()) {
+        return None;
+    }
+    file.metadata().ok().filter(|found| found.nlink() == 0)
 }
 
 /// The ids of the mounts whose root, the fourth field, has this component.

@@ -3,13 +3,14 @@
 //! A pod chooses the depth of its tree, so the walk uses no whole paths and no recursion, and has one directory open.
 
 use std::collections::BTreeSet;
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nix::dir::Dir;
-use nix::fcntl::{AtFlags, OFlag, open, openat};
+use nix::errno::Errno;
+use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open, openat, openat2};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 
 /// Where the walk of [`disk_usage`] ends, since an eviction or a client waits for it.
@@ -17,8 +18,12 @@ const INODES_MAX: u64 = 200_000;
 /// The unit in which the kernel counts blocks.
 const BLOCK_BYTES: u64 = 512;
 const DIRECTORY: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+const ANY_FILE: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
-/// Bytes of the blocks that are in use below `path`, each file once, other file systems left out. What vanishes on the way
+/// Device and inode. Each btrfs subvolume has a device number of its own, and numbers its inodes anew.
+type FileId = (u64, u64);
+
+/// Bytes of the blocks that are in use below `path`, each file once, mounts left out. What vanishes on the way
 /// counts as gone.
 pub(crate) fn disk_bytes(path: &Path) -> u64 {
     measure(path, u64::MAX).0
@@ -41,37 +46,36 @@ pub(super) fn whole_usage(path: &Path) -> [u64; 2] {
 /// A directory on the way from the top to the one that is open.
 struct Level {
     name: CString,
-    inode: u64,
+    id: FileId,
     unvisited: Vec<CString>,
 }
 
 struct Tally {
-    device: u64,
     bytes: u64,
     inodes: u64,
     inodes_max: u64,
     /// The files with several names that have been counted.
-    linked: BTreeSet<u64>,
+    linked: BTreeSet<FileId>,
 }
 
 fn measure(path: &Path, inodes_max: u64) -> (u64, u64) {
     let Ok(found) = std::fs::symlink_metadata(path) else { return (0, 0) };
     let bytes = allocated_bytes(&found);
-    let mut tally = Tally { device: found.dev(), bytes, inodes: 1, inodes_max, linked: BTreeSet::new() };
+    let mut tally = Tally { bytes, inodes: 1, inodes_max, linked: BTreeSet::new() };
     let Ok(top) = open(path, DIRECTORY, Mode::empty()) else { return (bytes, 1) };
 
-    let mut levels = vec![Level { name: c".".into(), inode: found.ino(), unvisited: tally.count(&top) }];
+    let mut levels = vec![Level { name: c".".into(), id: (found.dev(), found.ino()), unvisited: tally.count(&top) }];
     let mut current = reopen(&top, &mut levels);
     while let Some((directory, level)) = current.as_ref().zip(levels.last_mut()) {
         let Some(name) = level.unvisited.pop().filter(|_| tally.inodes < inodes_max) else {
             levels.pop();
-            current = parent(directory, levels.last(), tally.device).or_else(|| reopen(&top, &mut levels));
+            current = parent(directory, levels.last()).or_else(|| reopen(&top, &mut levels));
             continue;
         };
 
-        let Ok(child) = openat(directory, name.as_c_str(), DIRECTORY, Mode::empty()) else { continue };
-        let Some(inode) = inode_on(tally.device, &child) else { continue };
-        levels.push(Level { name, inode, unvisited: tally.count(&child) });
+        let Some(child) = open_unmounted(directory, &name, DIRECTORY) else { continue };
+        let Some(id) = file_id(&child) else { continue };
+        levels.push(Level { name, id, unvisited: tally.count(&child) });
         current = Some(child);
     }
 
@@ -83,6 +87,7 @@ impl Tally {
     fn count(&mut self, directory: &OwnedFd) -> Vec<CString> {
         let mut subdirectories = Vec::new();
         let Ok(entries) = Dir::openat(directory, ".", DIRECTORY, Mode::empty()) else { return subdirectories };
+        let own_device = device(directory);
 
         for entry in entries.into_iter().map_while(Result::ok) {
             let name = entry.file_name();
@@ -93,8 +98,9 @@ impl Tally {
             }
 
             let Ok(found) = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW) else { continue };
-            let is_counted = found.st_nlink > 1 && !is_directory(&found) && !self.linked.insert(found.st_ino);
-            if found.st_dev != self.device || is_counted {
+            let is_mount = Some(found.st_dev) != own_device && open_unmounted(directory, name, ANY_FILE).is_none();
+            let is_linked = found.st_nlink > 1 && !is_directory(&found);
+            if is_mount || (is_linked && !self.linked.insert((found.st_dev, found.st_ino))) {
                 continue;
             }
 
@@ -112,14 +118,28 @@ fn is_directory(found: &FileStat) -> bool {
     found.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFDIR.bits()
 }
 
-fn inode_on(device: u64, directory: &OwnedFd) -> Option<u64> {
-    fstat(directory).ok().filter(|found| found.st_dev == device).map(|found| found.st_ino)
+fn file_id(file: &OwnedFd) -> Option<FileId> {
+    fstat(file).ok().map(|found| (found.st_dev, found.st_ino))
+}
+
+fn device(file: &OwnedFd) -> Option<u64> {
+    file_id(file).map(|(device, _)| device)
+}
+
+/// `None` for a mount point. Only the kernel can tell one from a subvolume, and only since Linux 5.6.
+fn open_unmounted(directory: &OwnedFd, name: &CStr, flags: OFlag) -> Option<OwnedFd> {
+    match openat2(directory, name, OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV)) {
+        Err(Errno::ENOSYS) => {
+            openat(directory, name, flags, Mode::empty()).ok().filter(|file| device(file) == device(directory))
+        }
+        opened => opened.ok(),
+    }
 }
 
 /// `None` if the directory has been moved out of the `expected` one.
-fn parent(directory: &OwnedFd, expected: Option<&Level>, device: u64) -> Option<OwnedFd> {
-    let expected = expected?.inode;
-    openat(directory, "..", DIRECTORY, Mode::empty()).ok().filter(|parent| inode_on(device, parent) == Some(expected))
+fn parent(directory: &OwnedFd, expected: Option<&Level>) -> Option<OwnedFd> {
+    let expected = expected?.id;
+    openat(directory, "..", DIRECTORY, Mode::empty()).ok().filter(|parent| file_id(parent) == Some(expected))
 }
 
 /// Opens the deepest level that can still be reached by its names, and drops those below it.
