@@ -225,7 +225,7 @@ def sizes(cluster: Cluster) -> None:
     kubectl("delete", "pod/cleaner")
 
     # Short for claims, and above the threshold of eviction.
-    until("the node's reserve", lambda: (VOLUMES / ".reserve").stat().st_size == 192 << 20)
+    until("the node's reserve", lambda: (VOLUMES / ".reserve").stat().st_size == (1 << 30) // 3)
     run("fallocate", f"--length={free_megabytes() - 332}M", directory / "large")
     await_refusal("replacement", "no container may write")
     expand("2Gi")

@@ -2,10 +2,11 @@
 //!
 //! A claim over its size gets a warning. On a short disk it is also held back: no container that can write to it runs. Eviction
 //! and the trash count its excess as free, so no other tenant pays for it. A writer can fill the disk faster than the node stops
-//! it, so the node keeps a ballast file, and deletes that afterwards.
+//! it, so the node keeps a ballast file, and shortens that afterwards.
 //!
 //! `ledger` decides, `watch` measures, and `usage::eviction::claims` stops the containers.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,13 +37,17 @@ mod watch;
 const CLEAN_UP: &str = "volumes.quorate.io/clean-up";
 /// A full disk is not left to a writer for longer while the API does not answer.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
+/// How often the node asks whether a claim that it holds back has been expanded.
+const EXPANSION_PERIOD: Duration = Duration::from_secs(5);
+/// It asks about the other mounted claims once in so many periods, to know their sizes when the API is down.
+const REFRESH_PERIODS: u32 = 3;
 /// Events expire after an hour.
 const WARNING_PERIOD: Duration = Duration::from_mins(30);
 
 impl Persistent {
     /// What eviction counts as free on the node's disk beside `free`. `None` while the cause of a shortage is unknown.
     pub(crate) fn credit_on_node_disk(&self, free: Amounts) -> Option<Amounts> {
-        let ledger = self.ledger.lock();
+        let mut ledger = self.ledger.lock();
         if ledger.is_on_node_disk() { ledger.credit(free, self.env.clock.now()) } else { Some([0; 2]) }
     }
 
@@ -86,9 +91,9 @@ impl Persistent {
             return Ok(());
         }
         Err(PersistentError::OverSize(if cleans_up {
-            format!("{}, and grew while it was cleaned up; expand it, or mount it read-only", describe(&claim))
+            format!("{}, and grew while it was cleaned up; move it, or mount it read-only", describe(&ledger, &claim))
         } else {
-            describe_held(&claim)
+            describe_held(&ledger, &claim)
         }))
     }
 
@@ -154,12 +159,39 @@ impl Persistent {
         let walk_time = self.env.clock.now() - began;
         self.update_claim(&volume, |claim| (claim.walk_time, claim.may_have_changed) = (walk_time, was_mounted));
         self.record_use(&volume, used).await;
+        self.save_size(&volume).await;
+    }
 
-        let unsaved = self.ledger.lock().claims.get(&volume).filter(|claim| !claim.is_saved).cloned();
+    async fn follow_sizes(&self) {
+        loop {
+            for period in 1..=REFRESH_PERIODS {
+                self.env.clock.sleep(EXPANSION_PERIOD).await;
+                for volume in self.mounted_claims(period == REFRESH_PERIODS) {
+                    if let Some(object) = self.refresh_size(&volume).await {
+                        self.warn(&volume, &object["metadata"]);
+                    }
+                    self.save_size(&volume).await;
+                }
+            }
+        }
+    }
+
+    /// All of them, or those that are held back.
+    fn mounted_claims(&self, wants_all: bool) -> BTreeSet<String> {
+        let records = self.records.lock();
+        let ledger = self.ledger.lock();
+        let is_wanted = |id: &String| ledger.claims.get(id).is_some_and(|claim| wants_all || ledger.is_held(claim));
+        records.values().map(|record| &record.id).filter(|id| is_wanted(id)).cloned().collect()
+    }
+
+    /// A stored size counts as confirmed after a restart.
+    async fn save_size(&self, volume: &str) {
+        let unsaved =
+            self.ledger.lock().claims.get(volume).filter(|claim| claim.is_confirmed && !claim.is_saved).cloned();
         if let Some(Claim { name, size, .. }) = unsaved {
-            let own = volume.clone();
+            let own = volume.to_owned();
             let is_saved = self.change_sizes(move |root| files::write(root, &own, &name, size)).await;
-            self.update_claim(&volume, |claim| claim.is_saved = is_saved && claim.size == size);
+            self.update_claim(volume, |claim| claim.is_saved = is_saved && claim.size == size);
         }
     }
 
@@ -173,17 +205,23 @@ impl Persistent {
     async fn record_use(&self, volume: &str, used: Amounts) {
         let Some(known) = self.ledger.lock().claims.get(volume).cloned() else { return };
         let seems_over = self.ledger.lock().excess(known.size, used) != [0; 2];
-        let object = if seems_over && self.is_mounted(volume) { self.fetch_claim(&known.name).await } else { None };
-        let object = object.filter(|object| object["spec"]["volumeName"] == volume);
+        let must_ask = (seems_over || !known.is_confirmed) && self.is_mounted(volume);
+        let object = if must_ask { self.refresh_size(volume).await } else { None };
 
-        let size = object.as_ref().map_or(0, |object| expansion::bytes(text(object, "/status/capacity/storage")));
-        self.update_claim(volume, |claim| {
-            claim.grow(size.unsigned_abs());
-            claim.used = Some(used);
-        });
+        self.ledger.lock().record_use(volume, used);
         if let Some(object) = object {
             self.warn(volume, &object["metadata"]);
         }
+    }
+
+    /// Returns the volume's claim, if the API answers.
+    async fn refresh_size(&self, volume: &str) -> Option<Value> {
+        let name = self.ledger.lock().claims.get(volume)?.name.clone();
+        let object = self.fetch_claim(&name).await.filter(|object| object["spec"]["volumeName"] == volume)?;
+
+        let size = expansion::bytes(text(&object, "/status/capacity/storage"));
+        self.ledger.lock().confirm(volume, size.unsigned_abs());
+        Some(object)
     }
 
     async fn fetch_claim(&self, name: &str) -> Option<Value> {
@@ -201,9 +239,12 @@ impl Persistent {
         let is_known = claim.warned.is_some_and(|(at, was_held)| was_held == is_held && now - at < WARNING_PERIOD);
         let message = match claim.used {
             _ if is_known => return,
-            _ if is_held => describe_held(claim),
+            _ if is_held => describe_held(&ledger, claim),
             Some(used) if used[BYTES] > claim.size => {
-                format!("{}; expand it or delete files, or its pods stop when the disk runs short", describe(claim))
+                format!(
+                    "{}; expand it or delete files, or its pods stop when the disk runs short",
+                    describe(&ledger, claim)
+                )
             }
             _ => return,
         };
@@ -222,18 +263,22 @@ impl Persistent {
     }
 }
 
-fn describe(claim: &Claim) -> String {
+fn describe(ledger: &Ledger, claim: &Claim) -> String {
     let shown = |bytes: u64| Quantity::new(i64::try_from(bytes).unwrap_or(i64::MAX), Format::BinarySi);
     let [bytes, files] = claim.used.unwrap_or_default();
+    let (name, size) = (&claim.name, shown(claim.size));
 
     let used = shown(bytes.div_ceil(1 << 20).saturating_mul(1 << 20));
-    format!("claim {} exceeds its size of {} with {used} in {files} files", claim.name, shown(claim.size))
+    let allowed = ledger.allowed_files(claim.size);
+    let limit = if files > allowed { format!(", of which that size allows {allowed}") } else { String::new() };
+    format!("claim {name} exceeds its size of {size} with {used} in {files} files{limit}")
 }
 
-fn describe_held(claim: &Claim) -> String {
+fn describe_held(ledger: &Ledger, claim: &Claim) -> String {
+    let expansion = if claim.granted > claim.size { "its expansion takes effect" } else { "expanding it helps only" };
     format!(
-        "{}, and the node's disk is short of space, so no container may write to it; expand it, or delete files from a pod \
-         with the annotation {CLEAN_UP}=true",
-        describe(claim)
+        "{}, and the node's disk is short of space, so no container may write to it; delete files from a pod with the \
+         annotation {CLEAN_UP}=true, or use `quorate volume move`; {expansion} once the disk has room",
+        describe(ledger, claim)
     )
 }

@@ -1,7 +1,7 @@
 //! What the watch over claims' sizes keeps on disk: the size of each volume, which the API reveals to a node only while a pod
 //! there has it, and the ballast.
 
-use std::fs::{self, File};
+use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -17,9 +17,11 @@ use crate::volumes::persistent::{directories, trash};
 pub(crate) const SIZES: &str = "volume-sizes";
 pub(crate) const BALLAST: &str = "volumes/.reserve";
 /// Enough for the runtime to stop and start containers.
-const NODE_BALLAST_BYTES: u64 = 64 << 20;
+const NODE_STEP_BYTES: u64 = 32 << 20;
 /// A store that has found its disk full needs 160 MiB to accept all writes again.
-const STORE_BALLAST_BYTES: u64 = 192 << 20;
+const STORE_STEP_BYTES: u64 = 192 << 20;
+/// Another claim may take what the first step has freed.
+const BALLAST_STEPS: u64 = 2;
 /// The ballast takes at most this part of a small disk.
 const BALLAST_PART: u64 = 3;
 /// The same on a disk that only volumes use.
@@ -56,11 +58,12 @@ pub(super) fn prune(root: &Path) -> io::Result<()> {
 pub(super) fn ballast(root: &Path, store: Option<&Path>, disk: &Capacity) -> Ballast {
     let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
     let is_beside_store = store.is_some_and(|store| device(store) == device(&root.join("volumes")));
-    let size = if is_beside_store { STORE_BALLAST_BYTES } else { NODE_BALLAST_BYTES };
+    let step = if is_beside_store { STORE_STEP_BYTES } else { NODE_STEP_BYTES };
     let part = if disk.is_own_disk { OWN_DISK_BALLAST_PART } else { BALLAST_PART };
 
     let held = fs::metadata(root.join(BALLAST)).map_or(0, |found| found.len());
-    Ballast { size: size.min(disk.whole[BYTES] / part), held }
+    let size = (step * BALLAST_STEPS).min(disk.whole[BYTES] / part);
+    Ballast { size, held, step: step.min(size) }
 }
 
 pub(super) fn resize_ballast(root: &Path, bytes: u64) -> io::Result<()> {
@@ -69,9 +72,15 @@ pub(super) fn resize_ballast(root: &Path, bytes: u64) -> io::Result<()> {
         return fs::remove_file(path);
     }
 
-    let file = File::create(path)?;
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
+    let held = file.metadata()?.len();
+    if bytes <= held {
+        // A full copy-on-write file system may refuse to shorten a file.
+        return file.set_len(bytes).or_else(|_| fs::remove_file(path));
+    }
+
     let allocated = posix_fallocate(&file, 0, i64::try_from(bytes).unwrap_or(i64::MAX));
-    allocated.or_else(|error| file.set_len(0).and(Err(error.into())))
+    allocated.or_else(|error| file.set_len(held).and(Err(error.into())))
 }
 
 #[cfg(test)]

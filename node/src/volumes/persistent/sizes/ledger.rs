@@ -13,16 +13,31 @@ const CLEAN_UP_ALLOWANCE: Amounts = [1 << 20, 256];
 const QUICK_WALK: Duration = Duration::from_secs(1);
 /// Once a loss of free space has proved to be no claim's, eviction need not wait for further surveys for this long.
 const TRUST_PERIOD: Duration = Duration::from_secs(5);
+/// How long eviction and the ballast wait for a survey, before they go by the claims' last measurements.
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
+/// A claim may have at least one file for so many bytes of its size, as on ext4.
+const BYTES_PER_FILE: u64 = 16 << 10;
+/// Keeps the small changes of a nearly full disk from causing one survey after another.
+const TOLERANCE_MIN: u64 = 8 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claim {
     /// `NAMESPACE/NAME`.
     pub(super) name: String,
+    /// The size that it is held to.
     pub(super) size: u64,
+    /// The size in the API. It is the larger one while an expansion waits for room on the disk.
+    pub(super) granted: u64,
+    /// The API has been asked for its size. The record of a mount may be older than an expansion.
+    pub(super) is_confirmed: bool,
+    /// It comes from the node's files and has not been measured since, so it may have been held back.
+    is_restored: bool,
     pub(super) is_saved: bool,
     /// No measurement of it has begun.
     pub(super) is_new: bool,
     pub(super) used: Option<Amounts>,
+    /// The last measurement, even if it is too old to stop a container for.
+    last_used: Amounts,
     pub(super) walk_time: Duration,
     /// A pod has had it since its last measurement began.
     pub(super) may_have_changed: bool,
@@ -34,14 +49,7 @@ pub(super) struct Claim {
 
 impl Claim {
     pub(super) fn stored(name: String, size: u64) -> Self {
-        Self { name, size, is_saved: true, ..Self::default() }
-    }
-
-    /// The record of a mount may be older than an expansion, and a claim cannot shrink.
-    pub(super) fn grow(&mut self, size: u64) {
-        if size > self.size {
-            *self = Self { size, is_saved: false, warned: None, ceiling: None, ..self.clone() };
-        }
+        Self { name, size, granted: size, is_confirmed: true, is_restored: true, is_saved: true, ..Self::default() }
     }
 }
 
@@ -65,13 +73,19 @@ pub(in crate::volumes::persistent) struct Ledger {
     settled: Option<(Survey, Instant)>,
     /// The most that was free on the short disk since a container was last stopped.
     most_free: Amounts,
+    /// Nothing would be purged or evicted, even with a full ballast and no credit.
+    has_room: bool,
+    /// Since when [`Self::credit`] has lacked a survey.
+    waiting_since: Option<Instant>,
 }
 
-/// The file that the node gives up once the writers of a full disk are stopped.
+/// The file that the node gives up, a step at a time, once the writers of a full disk are stopped.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Ballast {
     pub(super) size: u64,
     pub(super) held: u64,
+    /// The free space that one release restores.
+    pub(super) step: u64,
 }
 
 impl Ledger {
@@ -82,7 +96,40 @@ impl Ledger {
         }
 
         claim.may_have_changed = true;
-        claim.grow(size);
+        self.grant(volume, size);
+    }
+
+    /// Takes the size that the API has reported.
+    pub(super) fn confirm(&mut self, volume: &str, size: u64) {
+        self.grant(volume, size);
+        if let Some(claim) = self.claims.get_mut(volume) {
+            claim.is_confirmed = true;
+        }
+    }
+
+    pub(super) fn record_use(&mut self, volume: &str, used: Amounts) {
+        if let Some(claim) = self.claims.get_mut(volume) {
+            (claim.used, claim.last_used, claim.is_restored) = (Some(used), used, false);
+        }
+        self.apply_expansion(volume);
+    }
+
+    /// A claim cannot shrink.
+    fn grant(&mut self, volume: &str, size: u64) {
+        if let Some(claim) = self.claims.get_mut(volume).filter(|claim| size > claim.granted) {
+            (claim.granted, claim.warned) = (size, None);
+        }
+        self.apply_expansion(volume);
+    }
+
+    /// An expansion frees nothing. On a disk without room it would only end the credit, and have the other pods evicted.
+    fn apply_expansion(&mut self, volume: &str) {
+        let is_due = self.claims.get(volume).is_some_and(|claim| {
+            claim.granted > claim.size && (self.has_room || !(claim.is_restored || self.is_held(claim)))
+        });
+        if let Some(claim) = self.claims.get_mut(volume).filter(|_| is_due) {
+            (claim.size, claim.is_saved, claim.warned, claim.ceiling) = (claim.granted, false, None, None);
+        }
     }
 
     /// Returns how many bytes may be written before the disk is short.
@@ -93,17 +140,29 @@ impl Ledger {
 
         // Giving up the ballast must not end the shortage, and claims are stopped a margin before the trash is purged.
         let free = [disk.free[BYTES].saturating_sub(ballast.size.saturating_sub(ballast.held)), disk.free[INODES]];
-        let least = [disk.reserve[BYTES].max(ballast.size / 2), disk.reserve[INODES]];
+        let least = [disk.reserve[BYTES].max(ballast.step / 2), disk.reserve[INODES]];
         let line = RESOURCES.map(|at| least[at].saturating_add(disk.margin[at] * if before[at] { 2 } else { 1 }));
         self.short = RESOURCES.map(|at| disk.whole[at] > 0 && free[at] < line[at]);
+        self.has_room = RESOURCES.iter().all(|&at| disk.whole[at] == 0 || free[at] >= least[at]);
+
+        // Space that was freed after the survey, as by the ballast, must not be lost unnoticed.
+        if let Some((survey, _)) = &mut self.settled {
+            survey.free = RESOURCES.map(|at| survey.free[at].max(disk.free[at]));
+        }
 
         if self.is_short() && before == [false; 2] {
             self.settled = None;
             let is_quick = |claim: &&mut Claim| claim.may_have_changed && claim.walk_time < QUICK_WALK;
             self.claims.values_mut().filter(is_quick).for_each(|claim| claim.used = None);
         } else if !self.is_short() {
-            self.most_free = [0; 2];
+            (self.most_free, self.waiting_since) = ([0; 2], None);
             self.claims.values_mut().for_each(|claim| claim.ceiling = None);
+        }
+
+        let expanded = self.claims.iter().filter(|(_, claim)| claim.granted > claim.size);
+        let expanded: Vec<String> = expanded.map(|(volume, _)| volume.clone()).collect();
+        for volume in &expanded {
+            self.apply_expansion(volume);
         }
         free[BYTES].saturating_sub(line[BYTES])
     }
@@ -112,12 +171,16 @@ impl Ledger {
         self.short != [false; 2]
     }
 
-    /// A claim may have the inodes of a file system of its size.
-    pub(super) fn excess(&self, size: u64, used: Amounts) -> Amounts {
+    /// The inodes of a file system of this size. The floor is for XFS, whose total shrinks with its free space.
+    pub(super) fn allowed_files(&self, size: u64) -> u64 {
         let whole = self.disk.map(|disk| disk.whole).filter(|whole| !whole.contains(&0));
-        let inodes = whole.map(|whole| u128::from(size) * u128::from(whole[INODES]) / u128::from(whole[BYTES]));
-        let inodes = inodes.and_then(|inodes| u64::try_from(inodes).ok()).unwrap_or(u64::MAX);
-        [used[BYTES].saturating_sub(size), used[INODES].saturating_sub(inodes.max(1))]
+        let share = whole.map(|whole| u128::from(size) * u128::from(whole[INODES]) / u128::from(whole[BYTES]));
+        let share = share.and_then(|share| u64::try_from(share).ok()).unwrap_or(u64::MAX);
+        share.max(size / BYTES_PER_FILE).max(1)
+    }
+
+    pub(super) fn excess(&self, size: u64, used: Amounts) -> Amounts {
+        [used[BYTES].saturating_sub(size), used[INODES].saturating_sub(self.allowed_files(size))]
     }
 
     fn excess_of(&self, claim: &Claim) -> Amounts {
@@ -128,10 +191,10 @@ impl Ledger {
         self.excess_of(claim) != [0; 2]
     }
 
-    /// Whether the claim has too much of what the disk is short of.
+    /// Whether the claim has too much of what the disk is short of. Bytes come first: without them XFS has no inodes either.
     pub(super) fn is_held(&self, claim: &Claim) -> bool {
-        let excess = self.excess_of(claim);
-        RESOURCES.iter().any(|&at| self.short[at] && excess[at] > 0)
+        let scarce = [BYTES, INODES].into_iter().find(|&at| self.short[at]);
+        claim.is_confirmed && scarce.is_some_and(|at| self.excess_of(claim)[at] > 0)
     }
 
     /// Whether a pod that cleans up may write to this claim, which is held back. The first such pod fixes its ceiling.
@@ -141,13 +204,30 @@ impl Ledger {
         RESOURCES.iter().all(|&at| used[at] <= ceiling[at])
     }
 
-    /// Whether the disk is short, and has lost more than this part of its margin since the survey.
+    /// Whether the disk is short, and has lost more than this part of its margin, or of a quarter of its free space, since
+    /// the survey.
     fn has_outdated(&self, survey: &Survey, free: Amounts, part: u64) -> bool {
         let Some(disk) = self.disk else { return false };
         RESOURCES.iter().any(|&at| {
             let is_short = self.short[at] || (disk.whole[at] > 0 && free[at] <= disk.reserve[at]);
-            is_short && (!survey.short[at] || free[at].saturating_add(disk.margin[at] / part) < survey.free[at])
+            let tolerance = disk.margin[at].min(TOLERANCE_MIN.max(survey.free[at] / 4));
+            is_short && (!survey.short[at] || free[at].saturating_add(tolerance / part) < survey.free[at])
         })
+    }
+
+    /// Whether a claim may have caused the shortage unnoticed. That excuses waiting for [`WAIT_LIMIT`].
+    fn awaits_survey(&mut self, free: Amounts, now: Instant) -> bool {
+        let unsurveyed = Survey { free, short: [false; 2], follows_loss: false };
+        if !self.has_outdated(&self.settled.map_or(unsurveyed, |(survey, _)| survey), free, 4) {
+            self.waiting_since = None;
+            return false;
+        }
+
+        let is_patient = now - *self.waiting_since.get_or_insert(now) < WAIT_LIMIT;
+        if !is_patient {
+            self.most_free = RESOURCES.map(|at| self.most_free[at].max(free[at]));
+        }
+        is_patient
     }
 
     /// A survey begins before [`Self::credit`] has to wait for one, so a slow loss never suspends eviction.
@@ -163,7 +243,7 @@ impl Ledger {
     }
 
     pub(super) fn settle(&mut self, survey: Survey, now: Instant) {
-        self.settled = Some((survey, now));
+        (self.settled, self.waiting_since) = (Some((survey, now)), None);
         if survey.short != [false; 2] {
             self.most_free = RESOURCES.map(|at| self.most_free[at].max(survey.free[at]));
         }
@@ -176,37 +256,44 @@ impl Ledger {
     }
 
     /// What eviction and the trash count as free beside `free`, so that no other tenant pays for the claims' excess. `None`
-    /// while the cause of a shortage is unknown.
+    /// while the cause of a shortage is unknown, for at most [`WAIT_LIMIT`].
     ///
     /// The excess does take space, so the credit ends when others have used half of what the stopped claims left.
-    pub(in crate::volumes::persistent) fn credit(&self, free: Amounts, now: Instant) -> Option<Amounts> {
+    pub(in crate::volumes::persistent) fn credit(&mut self, free: Amounts, now: Instant) -> Option<Amounts> {
         let Some(disk) = self.disk.filter(|_| !self.claims.is_empty()) else { return Some([0; 2]) };
 
-        let unsurveyed = Survey { free, short: [false; 2], follows_loss: false };
-        let (survey, ended) = self.settled.unwrap_or((unsurveyed, now));
-        let is_trusted = survey.follows_loss && now - ended < TRUST_PERIOD;
-        if !is_trusted && self.has_outdated(&survey, free, 4) {
+        let is_trusted = self.settled.is_some_and(|(survey, ended)| survey.follows_loss && now - ended < TRUST_PERIOD);
+        if self.awaits_survey(free, now) && !is_trusted {
             return None;
         }
 
         Some(RESOURCES.map(|at| {
-            let excess = self.claims.values().map(|claim| self.excess_of(claim)[at]).fold(0, u64::saturating_add);
+            let each = self.claims.values().map(|claim| self.excess(claim.size, claim.last_used)[at]);
+            let excess = each.fold(0, u64::saturating_add);
             excess.min(disk.reserve[at].saturating_add(1).saturating_sub(self.most_free[at] / 2))
         }))
     }
 
-    /// The bytes that the ballast is to have. It is given up only when no claim can take them.
-    pub(super) fn ballast(&self, ballast: Ballast, now: Instant) -> u64 {
+    /// The bytes that the ballast is to have. It gives up only what restores a step of free space, and only when no claim is
+    /// taking that.
+    pub(super) fn ballast(&mut self, ballast: Ballast, now: Instant) -> u64 {
         let Some(disk) = self.disk.filter(|_| !self.claims.is_empty()) else { return 0 };
-
+        let Ballast { size, held, step } = ballast;
         let free = disk.free[BYTES];
-        if !self.short[BYTES] || free >= 2 * ballast.size + disk.margin[BYTES] {
-            ballast.size
-        } else if free < ballast.size && self.credit(disk.free, now).is_some() {
-            0
-        } else {
-            ballast.held
+
+        // A store takes a third of a step back for its own reserve, which must not cause the next release.
+        if free < step / 5 * 3 && self.short[BYTES] {
+            return if self.awaits_survey(disk.free, now) { held } else { held.saturating_sub(step - free) };
+        } else if !self.short[BYTES] {
+            return size;
         }
+
+        // A refill must neither cross a threshold of eviction nor end the credit.
+        let is_above_threshold = free.saturating_add(disk.margin[BYTES]) >= disk.reserve[BYTES];
+        let kept =
+            step.max(self.most_free[BYTES] / 4 * 3).max(if is_above_threshold { disk.reserve[BYTES] } else { 0 });
+        let spare = free.saturating_sub(kept);
+        if spare < step / 8 { held } else { held.saturating_add(spare).min(size) }
     }
 
     pub(super) fn is_on_node_disk(&self) -> bool {
@@ -218,7 +305,7 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    const NO_BALLAST: Ballast = Ballast { size: 0, held: 0 };
+    const NO_BALLAST: Ballast = Ballast { size: 0, held: 0, step: 0 };
 
     fn disk(free: Amounts) -> Capacity {
         Capacity { whole: [10_000, 1000], free, reserve: [1600, 50], margin: [200, 20], is_own_disk: false }
@@ -228,13 +315,14 @@ mod tests {
     fn ledger() -> (Ledger, Instant) {
         let mut ledger = Ledger::default();
         ledger.add_mounted("v", "shop/db", 1000);
+        ledger.confirm("v", 1000);
         (ledger, quorate_env::Clock::real().now())
     }
 
     fn survey(ledger: &mut Ledger, free: Amounts, used: Amounts, now: Instant) {
         ledger.observe(Some(disk(free)), NO_BALLAST);
         let survey = ledger.begin_survey();
-        ledger.claims.get_mut("v").unwrap().used = Some(used);
+        ledger.record_use("v", used);
         ledger.settle(survey, now);
     }
 
@@ -250,6 +338,7 @@ mod tests {
             ([2000, 900], [1001, 1], false),
             ([9000, 60], [5000, 100], false),
             ([9000, 60], [0, 101], true),
+            ([1000, 60], [0, 101], false),
         ] {
             survey(&mut ledger, free, used, now);
             assert_eq!(ledger.is_held(&ledger.claims["v"]), expected, "{free:?} {used:?}");
@@ -276,20 +365,99 @@ mod tests {
     }
 
     #[test]
-    fn the_ballast_goes_once_the_writers_are_stopped_and_does_not_end_the_shortage() {
-        let (mut ledger, now) = ledger();
-        let held = Ballast { size: 3000, held: 3000 };
-        let released = Ballast { held: 0, ..held };
+    fn a_shrinking_total_of_inodes_leaves_a_claim_its_files() {
+        let mut ledger = Ledger::default();
 
-        ledger.observe(Some(disk([0, 900])), held);
-        assert_eq!(ledger.ballast(held, now), 3000);
-        ledger.settle(ledger.begin_survey(), now);
-        assert_eq!(ledger.ballast(held, now), 0);
+        let allowed = [1 << 20, 4000].map(|inodes| {
+            ledger.observe(Some(Capacity { whole: [1 << 30, inodes], ..disk([0, 0]) }), NO_BALLAST);
+            ledger.allowed_files(128 << 20)
+        });
+        assert_eq!(allowed, [1 << 17, 8192]);
+    }
 
-        for (free, expected) in [(3000, (true, 0)), (4999, (true, 0)), (5000, (false, 3000))] {
-            ledger.observe(Some(disk([free, 900])), released);
-            assert_eq!((ledger.is_short(), ledger.ballast(released, now)), expected, "{free}");
+    #[test]
+    fn a_claim_is_not_held_to_a_size_that_the_api_has_not_confirmed() {
+        let now = quorate_env::Clock::real().now();
+
+        for (size, expected) in [(1000, true), (6000, false)] {
+            let mut ledger = Ledger::default();
+            ledger.add_mounted("v", "shop/db", 1000);
+            survey(&mut ledger, [100, 900], [5000, 1], now);
+            assert!(!ledger.is_held(&ledger.claims["v"]));
+
+            ledger.confirm("v", size);
+            assert_eq!(ledger.is_held(&ledger.claims["v"]), expected, "{size}");
         }
+    }
+
+    #[test]
+    fn an_expansion_waits_for_room_on_the_disk_also_after_a_restart() {
+        let (mut running, now) = ledger();
+        survey(&mut running, [1000, 900], [8000, 1], now);
+        let mut restarted = Ledger::default();
+        restarted.claims.insert("v".to_owned(), Claim::stored("shop/db".to_owned(), 1000));
+
+        for mut ledger in [running, restarted] {
+            ledger.add_mounted("v", "shop/db", 9000);
+            survey(&mut ledger, [1000, 900], [8000, 1], now);
+            assert!(ledger.is_held(&ledger.claims["v"]));
+            assert_eq!(ledger.credit([1000, 900], now), Some([1101, 0]));
+
+            ledger.observe(Some(disk([1600, 900])), NO_BALLAST);
+            assert_eq!((ledger.is_short(), ledger.claims["v"].size), (true, 9000));
+        }
+    }
+
+    #[test]
+    fn a_slow_survey_suspends_eviction_only_for_a_while() {
+        let (mut ledger, now) = ledger();
+        survey(&mut ledger, [9000, 900], [1010, 1], now);
+        ledger.observe(Some(disk([1000, 900])), NO_BALLAST);
+
+        let credits = [Duration::ZERO, WAIT_LIMIT / 2, WAIT_LIMIT].map(|later| ledger.credit([1000, 900], now + later));
+        assert_eq!(credits, [None, None, Some([10, 0])]);
+    }
+
+    #[test]
+    fn the_ballast_goes_a_step_for_each_stopped_writer_and_is_refilled() {
+        let (mut ledger, now) = ledger();
+        let ballast = |held| Ballast { size: 1000, held, step: 500 };
+
+        for (held, left) in [(1000, 500), (500, 0)] {
+            ledger.observe(Some(disk([0, 900])), ballast(held));
+            assert!(ledger.needs_survey());
+            assert_eq!(ledger.ballast(ballast(held), now), held, "the writer may still run");
+            ledger.settle(ledger.begin_survey(), now);
+            assert_eq!(ledger.ballast(ballast(held), now), left);
+
+            ledger.observe(Some(disk([500, 900])), ballast(left));
+            assert_eq!(ledger.ballast(ballast(left), now), left);
+        }
+
+        for (free, expected) in [(800, (true, 300)), (1900, (true, 300)), (2999, (true, 1000)), (3000, (false, 1000))] {
+            ledger.observe(Some(disk([free, 900])), ballast(0));
+            assert_eq!((ledger.is_short(), ledger.ballast(ballast(0), now)), expected, "{free}");
+        }
+    }
+
+    #[test]
+    fn a_small_loss_counts_on_a_large_disk_that_is_nearly_full() {
+        let (mut ledger, now) = ledger();
+        let large = |free| Capacity {
+            whole: [1 << 40, 0],
+            free: [free, 0],
+            reserve: [1 << 36, 0],
+            margin: [512 << 20, 0],
+            is_own_disk: false,
+        };
+        ledger.observe(Some(large(192 << 20)), NO_BALLAST);
+        ledger.settle(ledger.begin_survey(), now);
+
+        let needs = [190 << 20, 185 << 20].map(|free| {
+            ledger.observe(Some(large(free)), NO_BALLAST);
+            ledger.needs_survey()
+        });
+        assert_eq!(needs, [false, true]);
     }
 
     #[test]

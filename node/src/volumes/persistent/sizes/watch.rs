@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::join;
 use futures::stream::{self, BoxStream};
 use quorate_env::clock::Instant;
 use tokio::sync::oneshot;
@@ -24,6 +24,8 @@ use crate::volumes::persistent::space::Amounts;
 const WRITER_BYTES_PER_MILLISECOND: u64 = 4 << 20;
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(1);
+/// While a part of the ballast is spent, what a writer takes before it is noticed may be the store's last space.
+const POLL_SPENT: Duration = Duration::from_millis(20);
 const DISK_LIMIT: Duration = Duration::from_secs(5);
 const REST_MIN: Duration = Duration::from_secs(10);
 /// Surveys take 1% of the time, and 10% on a disk that is short.
@@ -31,8 +33,6 @@ const REST_FACTOR: u32 = 100;
 const SHORT_REST_FACTOR: u32 = 10;
 /// So that a claim with many files does not hide the others.
 const WALKS_MAX: usize = 4;
-/// How often the node asks whether a claim that it holds back has been expanded.
-const EXPANSION_PERIOD: Duration = Duration::from_secs(5);
 /// A container whose start was under way appears after the others were stopped.
 const RECHECK_PERIOD: Duration = Duration::from_secs(1);
 /// How long after its start the node keeps the ballast and the trash for writers that it cannot stop yet. The runtime or the API
@@ -56,7 +56,7 @@ pub(in crate::volumes::persistent) struct SizeWatch {
     finished: Option<Survey>,
     /// The end and the duration of the last survey.
     last: Option<(Instant, Duration)>,
-    expansions_checked: Option<Instant>,
+    was_short: bool,
 }
 
 impl SizeWatch {
@@ -77,13 +77,18 @@ impl SizeWatch {
             running: None,
             finished: None,
             last: None,
-            expansions_checked: None,
+            was_short: false,
         };
         watch.measure_disk().await;
         watch
     }
 
-    pub(in crate::volumes::persistent) async fn run(mut self) {
+    pub(in crate::volumes::persistent) async fn run(self) {
+        let volumes = Arc::clone(&self.volumes);
+        join(Box::pin(self.enforce()), Box::pin(volumes.follow_sizes())).await;
+    }
+
+    async fn enforce(mut self) {
         let clock = self.volumes.env.clock.clone();
         let began = clock.now();
         let mut idle: Option<(Held, Instant)> = None;
@@ -111,20 +116,12 @@ impl SizeWatch {
     async fn look(&mut self) -> Held {
         self.measure_disk().await;
 
-        let now = self.volumes.env.clock.now();
+        // A survey from before the disk became short proves nothing.
         let is_short = self.volumes.ledger.lock().is_short();
-        if !is_short {
-            self.expansions_checked = None;
-        } else if self.expansions_checked.is_none_or(|checked| now - checked >= EXPANSION_PERIOD) {
-            // The disk has just become short, and a survey from before that proves nothing.
-            if self.expansions_checked.replace(now).is_none() {
-                self.running = None;
-            }
-            let held = self.volumes.held();
-            let volumes: BTreeMap<String, Amounts> =
-                held.iter().filter_map(|(key, used)| Some((self.volumes.record(key)?.id, *used))).collect();
-            join_all(volumes.iter().map(|(volume, used)| self.volumes.record_use(volume, *used))).await;
+        if is_short && !self.was_short {
+            self.running = None;
         }
+        self.was_short = is_short;
         self.volumes.held()
     }
 
@@ -163,6 +160,7 @@ impl SizeWatch {
             if let Err(error) = isolated::within((&self.volumes.env.clock, DISK_LIMIT), KEY, resize).await.flatten() {
                 tracing::debug!(%error, bytes = wanted, "cannot resize the node's reserve of disk space");
             }
+            self.measure_disk().await;
         }
     }
 
@@ -176,6 +174,7 @@ impl SizeWatch {
         }
 
         let poll = Duration::from_millis(self.headroom / WRITER_BYTES_PER_MILLISECOND).clamp(POLL_MIN, POLL_MAX);
+        let poll = if self.was_short && self.ballast.held < self.ballast.size { POLL_SPENT } else { poll };
         let woken = clock.timeout(poll, volumes.claim_mounted.notified());
         let Some((survey, began, walks)) = &mut self.running else {
             let _due = woken.await;
