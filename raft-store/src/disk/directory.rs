@@ -111,18 +111,24 @@ pub fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
     )))
 }
 
-/// Whether no store has ever been opened at `path`.
+/// Whether `path` is missing or empty.
 pub(crate) fn is_vacant(path: &Path) -> bool {
-    [LOG, STATE, FORMAT_FILE].iter().all(|name| matches!(path.join(name).try_exists(), Ok(false)))
+    match std::fs::read_dir(path) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
 }
 
 /// Takes back what a refused start has made in a vacant place, so that a store can be moved or restored there.
 pub(crate) fn remove_unused(path: &Path) {
-    let folders = [LOG, STATE].into_iter().try_for_each(|name| std::fs::remove_dir_all(path.join(name)));
-    let files = || [FORMAT_FILE, LOCK_FILE].into_iter().try_for_each(|name| std::fs::remove_file(path.join(name)));
+    let remove = |entry: std::io::Result<std::fs::DirEntry>| {
+        let path = entry?.path();
+        if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) }
+    };
+    let emptied = std::fs::read_dir(path).and_then(|mut entries| entries.try_for_each(remove));
 
-    // The last step fails for a mount point, which may stay.
-    if let Err(error) = folders.and_then(|()| files()).and_then(|()| std::fs::remove_dir(path)) {
+    // The last step fails for a mount point or a link, which may stay.
+    if let Err(error) = emptied.and_then(|()| std::fs::remove_dir(path)) {
         tracing::debug!(%error, "the unused store was not removed");
     }
 }
