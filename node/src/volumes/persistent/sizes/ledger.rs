@@ -108,6 +108,13 @@ impl Ledger {
     }
 
     pub(super) fn record_use(&mut self, volume: &str, used: Amounts) {
+        // What a claim adds to its excess was not used by others, so it must not end their credit.
+        if let Some(claim) = self.claims.get(volume) {
+            let [before, after] = [claim.last_used, used].map(|used| self.excess(claim.size, used));
+            let grown = RESOURCES.map(|at| after[at].saturating_sub(before[at]));
+            self.most_free = RESOURCES.map(|at| self.most_free[at].saturating_sub(grown[at]));
+        }
+
         if let Some(claim) = self.claims.get_mut(volume) {
             (claim.used, claim.last_used, claim.is_restored) = (Some(used), used, false);
         }
@@ -362,6 +369,15 @@ mod tests {
 
         survey(&mut ledger, [900, 900], [1010, 1], now);
         assert_eq!(ledger.credit([900, 900], now), Some([10, 0]), "a small excess excuses no more than itself");
+    }
+
+    #[test]
+    fn a_claim_that_grows_on_after_a_survey_does_not_end_the_credit() {
+        let (mut ledger, now) = ledger();
+        survey(&mut ledger, [1700, 900], [7000, 1], now);
+        survey(&mut ledger, [200, 900], [8500, 1], now);
+
+        assert_eq!(ledger.credit([200, 900], now), Some([1501, 0]));
     }
 
     #[test]
