@@ -327,7 +327,9 @@ impl Bucket {
             return current.boxed();
         }
 
-        let (bucket, prefix, after) = (self.clone(), self.key_prefix(folder), after.map(str::to_owned));
+        let bucket = self.clone();
+        let prefix = self.key_prefix(folder);
+        let after = after.map(str::to_owned);
         let all = async move {
             let current: Vec<File> = current.try_collect().await?;
             let after = after.map(|after| format!("{prefix}{after}")).unwrap_or_default();

@@ -73,7 +73,8 @@ impl Heartbeat {
         match place {
             Place::Bucket(bucket) => bucket.put(&path, content.into()).await?,
             Place::Directory(root) => {
-                let (series, path) = (root.join(series.to_string()), root.join(path));
+                let series = root.join(series.to_string());
+                let path = root.join(path);
                 // Not synced, which would keep an idle disk busy.
                 blocking(move || {
                     // A small disk gets not even a folder, and a deleted one stays deleted.
@@ -110,7 +111,8 @@ pub(crate) async fn run(
     let before = Heartbeat::read(place, series).await.ok().flatten();
     let mut only_file = None;
     loop {
-        let (started, (index, log_time)) = (clock.now(), copied());
+        let started = clock.now();
+        let (index, log_time) = copied();
         let index = index.or(before.map(|before| before.index)).unwrap_or_default();
         let log_time = log_time.or(before.and_then(|before| before.log_time));
 

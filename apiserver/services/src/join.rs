@@ -204,7 +204,8 @@ pub(crate) fn status(process: Option<&MemberProcess>, call: &Call) -> Result<Res
 
 /// [`status_answer`] with each member's round trips, timers (in microseconds) and progress. A `quorate store` answers the same.
 pub fn store_answer(store: &Store) -> Value {
-    let (status, timings) = (store.settled_status(), store.timings());
+    let status = store.settled_status();
+    let timings = store.timings();
     let mut answer = status_answer(&status);
     let warnings = store.health_warnings().into_iter().chain(zone_warning(&status.members));
     answer["warnings"] = warnings.chain(store.backup_warnings()).collect();

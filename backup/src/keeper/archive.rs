@@ -1,6 +1,6 @@
 //! The log in `--archive-dir`, copied by the member that leads.
 //!
-//! It begins behind what the archive holds, whoever wrote it. So that it can, no member cuts from its log what is not
+//! It resumes after the archive's last entry, even if another leader wrote that. So no member truncates entries that are not
 //! archived yet, up to a bound: a folder that cannot be written to must not fill their disks.
 
 use std::collections::BTreeMap;
@@ -62,7 +62,8 @@ impl Archive {
     async fn watch(&self, member: &Member) {
         let mut survey = Survey::default();
         loop {
-            let (directory, status) = (self.directory.clone(), member.store.status());
+            let directory = self.directory.clone();
+            let status = member.store.status();
             let archived = if status.feature_level > LOWEST_LEVEL { member.store.archived() } else { 0 };
             let looked;
             (looked, survey) =
@@ -103,7 +104,8 @@ impl Survey {
             self.marked = archived;
         }
 
-        let (mut known, mut needed) = (std::mem::take(&mut self.keys), KeptKeys::new());
+        let mut known = std::mem::take(&mut self.keys);
+        let mut needed = KeptKeys::new();
         // A restore to before the last one needs the folders of earlier clusters.
         let entries = std::fs::read_dir(root).with_context(|| root.display().to_string())?;
         for path in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
@@ -139,7 +141,8 @@ struct ArchiveLog<'a> {
 
 impl Sink for ArchiveLog<'_> {
     async fn resume(&mut self) -> anyhow::Result<u64> {
-        let (store, folder) = (&self.member.store, self.folder.clone());
+        let store = &self.member.store;
+        let folder = self.folder.clone();
         self.open = None;
         let mut last = blocking(move || {
             directory::create_subfolder(&folder)?;
@@ -151,7 +154,8 @@ impl Sink for ArchiveLog<'_> {
         store.confirm(Consistency::Linearizable).await?;
         if last.is_some_and(|last| last >= store.committed_log().end) {
             let now = self.member.env.clock.wall().strftime("%Y%m%dT%H%M%SZ").to_string();
-            let (folder, aside) = (self.folder.clone(), self.folder.with_extension(format!("before-{now}")));
+            let folder = self.folder.clone();
+            let aside = folder.with_extension(format!("before-{now}"));
             tracing::error!(to = %aside.display(), "the archive is ahead of the store, so it is moved aside; take a new snapshot");
             blocking(move || durable::rename(&folder, &aside)).await?;
             self.member.note_gap();
@@ -179,12 +183,15 @@ impl Sink for ArchiveLog<'_> {
     }
 
     async fn write(&mut self, Batch { first, blocks, .. }: Batch) -> anyhow::Result<()> {
-        let (clock, retention) = (&self.member.env.clock, self.archive.retention);
+        let clock = &self.member.env.clock;
+        let retention = self.archive.retention;
         let has_expired =
             |since: Instant| !retention.is_zero() && since + retention / SEGMENTS_A_RETENTION <= clock.now();
         let open = self.open.take().filter(|(segment, since)| segment.bytes < SEGMENT_BYTES && !has_expired(*since));
 
-        let (folder, term, now) = (self.folder.clone(), self.term, clock.now());
+        let folder = self.folder.clone();
+        let term = self.term;
+        let now = clock.now();
         let start = segment_start(&self.cluster, clock.wall());
         let written = blocking(move || {
             let begin = || {

@@ -25,7 +25,7 @@ const CLUSTER_DIGITS: usize = 8;
 /// When to take snapshots, and where they are kept.
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    /// Members may share it: whoever leads goes on where another one stopped.
+    /// Members may share it: a new leader continues the previous one's schedule.
     pub directory: PathBuf,
     pub every: Duration,
     /// The latest so many are kept.

@@ -1,7 +1,7 @@
 //! The one key of the cluster that encrypts snapshots and the archive (docs/decisions/0113-one-key-for-all-copies.md).
 //!
 //! A member that the user has given a key publishes its public half in a record of the store. Every member encrypts for
-//! that record, so copies need the same key whoever wrote them, and no member learns another's secret.
+//! that record, so the copies of all members need the same key, and no member learns another's secret.
 
 use prost::Message;
 use quorate_env::Random;
