@@ -55,8 +55,8 @@ BUNDLED = {
     "libmimalloc-sys": Library(
         "mimalloc",
         "MIT",
-        ("c_src/mimalloc/v3/include/mimalloc.h", r"#define MI_MALLOC_VERSION +(\d)(\d\d)(\d\d)"),
-        {"c_src/mimalloc/v3/LICENSE": WHOLE},
+        ("mimalloc/include/mimalloc.h", r"#define MI_MALLOC_VERSION +(\d)(\d\d)(\d\d)"),
+        {"mimalloc/LICENSE": WHOLE},
     ),
 }
 #: These compile C or assembly that their own licence files cover.
@@ -69,7 +69,9 @@ WITHOUT_FILE = {
     "kube-client": "Apache-2.0",
     "kube-core": "Apache-2.0",
     "kube-runtime": "Apache-2.0",
+    "libmimalloc-sys": "MIT",
     "librocksdb-sys": "Apache-2.0",
+    "mimalloc": "MIT",
     "openraft": "Apache-2.0",
     "openraft-rt": "Apache-2.0",
     "openraft-rt-tokio": "Apache-2.0",
@@ -142,7 +144,7 @@ def substitute_texts(crate: Crate, crates: Mapping[str, Crate]) -> list[Text]:
         )
 
     sources = (file.read_text(errors="replace") for file in crate.folder.glob("src/**/*.rs"))
-    stated = {line for source in sources for line in re.findall(r"^// (Copyright .*)", source, re.MULTILINE)}
+    stated = {line for source in sources for line in re.findall(r"^(?:// )?(Copyright .*)", source, re.MULTILINE)}
     holders = "\n".join(sorted(stated) or [f"Copyright (c) {author}" for author in crate.authors])
 
     if licence == "BSD-3-Clause":

@@ -73,13 +73,13 @@ def main() -> None:
     parser.add_argument("--target", required=True, help="the Rust target of the programs")
     parser.add_argument("--packages", nargs="+", required=True, help="the cargo packages of the programs")
     parser.add_argument("--beside", nargs="*", default=[], help="packages that were selected only for their features")
-    parser.add_argument("--files", nargs="*", type=Path, default=[], help="files of Debian's packages that are copied or linked")
+    parser.add_argument("--files", nargs="*", type=Path, default=[], help="files of Debian's packages or of GCC's runtime that are copied or linked")
     parser.add_argument("--files-role", default="in the image", help="how those files get into the release")
     arguments = parser.parse_args()
 
     try:
         components = crates.linked(arguments.packages, arguments.beside, arguments.target)
-        components += [system.standard_library(), *system.debian_packages(arguments.files, arguments.files_role)]
+        components += [system.standard_library(), *system.origins(arguments.files, arguments.files_role)]
     except Incomplete as error:
         sys.exit(f"inventory: {error}")
 

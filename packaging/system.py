@@ -1,14 +1,15 @@
-"""What a release contains of the build machine: Rust's standard library, and files of Debian's packages."""
+"""What a release contains of the build machine: Rust's standard library, GCC's runtime, and files of Debian's packages."""
 
 import html
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import quote
 
 from component import Component, Incomplete, Text, output_of, read
 
 COMMON_LICENCES = Path("/usr/share/common-licenses")
+GCC_RUNTIME = ("libgcc", "libstdc++")
 
 
 def rust_documents() -> Path:
@@ -53,5 +54,25 @@ def debian_package(package: str, role: str) -> Component:
     return Component(name, version, purl, None, f"{role}; built from {vendor}'s source package {source} {source_version}", texts)
 
 
-def debian_packages(files: Iterable[Path], role: str) -> list[Component]:
-    return [debian_package(package, role) for package in sorted(set(map(owner, files)))]
+def is_unpackaged_gcc_runtime(file: Path) -> bool:
+    """Whether it comes with a `cc` that is installed outside the distribution's /usr, as a newer GCC is."""
+    if not file.name.startswith(GCC_RUNTIME):
+        return False
+
+    # PREFIX/lib/gcc/TARGET/VERSION/libgcc.a
+    prefix = Path(output_of("cc", "-print-libgcc-file-name")).resolve().parents[4]
+    return prefix != Path("/usr") and file.resolve().is_relative_to(prefix)
+
+
+def gcc_runtime(role: str) -> Component:
+    version = output_of("cc", "-dumpfullversion")
+    texts = [standard_text("GPL-3.0-or-later"), standard_text("GCC-exception-3.1")]
+    licence = "GPL-3.0-or-later WITH GCC-exception-3.1"
+    return Component("gcc-runtime", version, f"pkg:generic/gcc-runtime@{version}", licence, f"{role}; built from GCC {version}", texts)
+
+
+def origins(files: Sequence[Path], role: str) -> list[Component]:
+    of_gcc = set(filter(is_unpackaged_gcc_runtime, files))
+    owners = {owner(file) for file in files if file not in of_gcc}
+    packages = [debian_package(package, role) for package in sorted(owners)]
+    return [*packages, gcc_runtime(role)] if of_gcc else packages

@@ -1,4 +1,4 @@
-"""Tests of packaging/inventory.py, on a small workspace that is never compiled."""
+"""Tests of packaging/inventory.py, on a small workspace that is never compiled and on this one."""
 
 import json
 import subprocess
@@ -66,6 +66,18 @@ class Inventory(unittest.TestCase):
         (self.folder / "lz4-sys/liblz4/lib/lz4.h").write_text("#define LZ4_VERSION_MAJOR 1\n" * 3)
         self.crate("inner", '[dependencies]\nlz4-sys.path = "../lz4-sys"')
         self.assertRegex(self.take_inventory(), "^inventory: lz4: expected a licence text .*/liblz4/lib/LICENSE;")
+
+
+class Release(unittest.TestCase):
+    def test_this_workspace_and_compiler_have_all_their_texts(self) -> None:
+        """Otherwise only `make dist` would notice that an updated library has moved its licence."""
+        out = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        runtime = subprocess.check_output(["cc", "-print-file-name=libgcc_eh.a"], text=True).strip()
+        command = [sys.executable, "-B", "packaging/inventory.py", str(out), "--target=x86_64-unknown-linux-gnu", "--files", runtime]
+        command += ["--packages", "quorate", "quorate-chaos", "quorate-demo", "--beside", "quorate-features"]
+        subprocess.run(command, cwd=REPOSITORY, check=True)
+
+        self.assertIn("GCC RUNTIME LIBRARY EXCEPTION", (out / "THIRD-PARTY-NOTICES").read_text())
 
 
 if __name__ == "__main__":
