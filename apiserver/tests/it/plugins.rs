@@ -113,6 +113,24 @@ async fn defaults_of_a_range_are_debited_and_only_by_writes_that_happen() {
 }
 
 #[tokio::test]
+async fn a_lowered_limit_holds_at_once_and_a_raised_one_with_its_status() {
+    let world = world("", None).await;
+    quota(&world, "pods", "2").await;
+    let limit = |pods: &str| json!({"spec": {"hard": {"pods": pods}}});
+    let plain = |name| pod(name, json!({}));
+    world.post(PODS, &plain("a")).await.expect(201);
+
+    world.merge(QUOTA, &limit("1")).await.expect(200);
+    let refusal = why(world.post(PODS, &plain("b")).await);
+    assert_eq!(refusal, "exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=1");
+
+    world.merge(QUOTA, &limit("3")).await.expect(200);
+    world.post(PODS, &plain("b")).await.expect(201);
+    let refusal = why(world.post(PODS, &plain("c")).await);
+    assert_eq!(refusal, "exceeded quota: q, requested: pods=1, used: pods=2, limited: pods=2");
+}
+
+#[tokio::test]
 async fn what_is_limited_needs_a_quota() {
     let scope = json!({"scopeName": "Terminating", "operator": "Exists"});
     let limited =

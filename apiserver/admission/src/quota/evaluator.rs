@@ -47,7 +47,16 @@ impl Demand<'_> {
     /// The limits of `quota` that hold for this write.
     fn limits(&self, quota: &Object) -> Amounts {
         let hard = quota.get("/status/hard").filter(|_| self.is_within(quota, self.new));
-        Amounts::read(hard).only(|name| self.metered.draws_on(name, &self.devices))
+        let mut limits = Amounts::read(hard).only(|name| self.metered.draws_on(name, &self.devices));
+
+        // A lowered limit holds before the controller has copied it to the status.
+        let edited = quota.get("/spec/hard").filter(|wanted| hard.is_some_and(|hard| hard != *wanted));
+        for (name, amount) in Amounts::read(edited).iter() {
+            if limits.get(name) > Some(amount) {
+                limits.set(name, amount.clone());
+            }
+        }
+        limits
     }
 
     /// For each quota its new `status.used`, where that changes.
