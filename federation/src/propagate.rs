@@ -33,6 +33,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Scope};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -59,6 +60,8 @@ const TERM_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/quorate-feder
 /// Pages of copies that are verified at once. A new leader lists every member, and without a bound the probes would wait
 /// behind all those pages, time out, and so make the lists start again.
 const PAGES_MAX: usize = 4;
+/// For how long after a fenced write a leader may still create a workload that runs once.
+const LEAD_PROOF_VALIDITY: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
@@ -147,6 +150,8 @@ struct Hub {
     confirmed: AtomicU64,
     /// The newest revision of the hub that this leader has seen.
     latest: AtomicU64,
+    /// When it last sent a fenced write that succeeded.
+    led_at: tokio::sync::Mutex<Instant>,
     restore: Mutex<Restore>,
     /// By the template's UID.
     tombstones: Mutex<BTreeMap<String, Tombstone>>,
@@ -163,6 +168,7 @@ struct Hub {
 impl Hub {
     async fn new(rest: &Client) -> Result<Self, Error> {
         let system = rest.request(&Request::get(crate::cluster::IDENTITY_PATH)).await?;
+        let led_at = rest.env().clock.now();
         let revision = Self::write_term(rest).await?;
         let (restore, tombstones) = (Restore::load(rest, revision).await?, Tombstone::load(rest).await?);
         Ok(Self {
@@ -171,6 +177,7 @@ impl Hub {
             revision,
             confirmed: AtomicU64::new(revision),
             latest: AtomicU64::new(revision),
+            led_at: led_at.into(),
             restore: Mutex::new(restore),
             tombstones: Mutex::new(tombstones.into_iter().collect()),
             catalog: watch::Sender::default(),
@@ -188,6 +195,17 @@ impl Hub {
         });
         let written = rest.apply(TERM_PATH, FIELD_MANAGER, &term).await?;
         Ok(text(&written, "/metadata/resourceVersion").parse().unwrap_or_default())
+    }
+
+    /// Fails for a leader that was deposed more than [`LEAD_PROOF_VALIDITY`] ago, and was too stalled to notice.
+    async fn prove_lead(&self) -> Result<(), Error> {
+        let mut led_at = self.led_at.lock().await;
+        let now = self.rest.env().clock.now();
+        if now >= *led_at + LEAD_PROOF_VALIDITY {
+            Self::write_term(&self.rest).await?;
+            *led_at = now;
+        }
+        Ok(())
     }
 
     /// A copy with a later revision was written by a newer leader, or before the hub's disks were put back. A fenced

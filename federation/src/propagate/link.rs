@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_api::quota::Amounts;
 use quorate_env::clock::Instant;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -15,6 +16,7 @@ use super::inputs::claims::{Claims, Holdings};
 use super::inputs::deletion::Options;
 use super::inputs::kinds::{self, Kind, ObjectKey, within};
 use super::inputs::marks::{Marks, Origin};
+use super::status::merge::count;
 use super::status::report::State;
 use super::{FIELD_MANAGER, Hub};
 use crate::client::{Client, Error, items, text};
@@ -168,6 +170,13 @@ impl Observed {
         text(failure, "/message").split_once("exceeded quota: ")?.1.split(',').next()
     }
 
+    /// Whether a ResourceQuota enforces a higher limit than before, or has dropped one.
+    fn allows_more_than(&self, earlier: &Self) -> bool {
+        let limits = Amounts::read(self.status.get("hard"));
+        let earlier = Amounts::read(earlier.status.get("hard"));
+        earlier.iter().any(|(name, earlier)| limits.get(name).is_none_or(|limit| limit > earlier))
+    }
+
     /// Whether it is a StatefulSet whose retention policy deletes claims.
     pub(super) fn deletes_claims(&self) -> bool {
         self.marks.deletes_claims && !quorate_env::bugs::happens("move-deletes-claim-owner")
@@ -197,6 +206,8 @@ pub(super) struct Entry {
     pub surplus: Option<Surplus>,
     /// The resourceVersion that a write without an answer had as its precondition. It may land until that has changed.
     pub unanswered: Option<Box<str>>,
+    /// The target with which the copy was last in order, while the present one is not written.
+    pub earlier: Option<Arc<Target>>,
     /// The latest list of its kind has shown an object of this name.
     pub is_listed: bool,
     pub busy: bool,
@@ -216,6 +227,25 @@ impl Entry {
         matches!(self.outcome, Some((State::Applied, _)))
     }
 
+    /// Whether a task may have anything to do.
+    pub(super) fn is_due(&self) -> bool {
+        let is_guarded = self.copy.as_ref().is_some_and(|copy| copy.marks.is_guarded);
+        is_guarded || matches!(self.want, Want::Apply(_) | Want::Leave(_)) && !self.is_settled()
+    }
+
+    /// A role or binding that has changed since an earlier leader wrote its copy may have had a version in between,
+    /// whose write can still land. Returns whether that is so.
+    fn doubt_rights(&mut self, link: &Link) -> bool {
+        let Some((target, copy)) = self.target().zip(self.copy.as_ref()) else { return false };
+        let is_in_doubt = copy.hub_revision != link.hub.revision
+            && copy.marks.seen_revision < target.adaptation.rights_revision
+            && !link.hub.restore.lock().holds(&link.uid);
+        if is_in_doubt {
+            self.unanswered = Some(copy.resource_version.clone());
+        }
+        is_in_doubt
+    }
+
     pub(super) fn is_on_standby(&self) -> bool {
         self.outcome.as_ref().is_some_and(|(_, message)| **message == *ON_STANDBY)
     }
@@ -231,7 +261,9 @@ impl Entry {
     /// Whether a task would find nothing to do.
     pub(super) fn is_settled(&self) -> bool {
         let is_verified = |copy: &Observed| self.verified.is_some_and(|(_, digest)| digest == copy.digest);
-        self.is_applied() && self.copy.as_deref().is_some_and(|copy| is_verified(copy) && self.needs_only_content(copy))
+        let is_in_order =
+            |copy: &Observed| is_verified(copy) && self.needs_only_content(copy) && !copy.marks.is_guarded;
+        self.is_applied() && self.copy.as_deref().is_some_and(is_in_order)
     }
 }
 
@@ -422,8 +454,10 @@ impl Link {
         }
         let has_waited = matches!((&want, &entry.want), (Want::Wait(step, _), Want::Leave(taken)) if step == taken);
         if entry.want != want && !(has_waited && is_reachable) {
+            entry.earlier = entry.earlier.take().or_else(|| entry.target().cloned());
             (entry.want, entry.outcome, entry.failures, entry.surplus) = (want, None, 0, None);
             entry.is_fencing = false;
+            entry.doubt_rights(self);
             // The end of a list queues the copies of its kind.
             if copies.kinds.get(&key.kind) != Some(&Listing::Outstanding) {
                 copies.kinds.entry(Arc::clone(&key.kind)).or_insert(Listing::Outstanding);
@@ -468,7 +502,10 @@ impl Link {
 
     /// Has the copy written even if it is in order, which fails the precondition of every earlier write.
     pub(super) fn fence(&self, key: &ObjectKey) {
-        let copies = &mut *self.copies.lock();
+        self.rewrite(&mut self.copies.lock(), key);
+    }
+
+    fn rewrite(&self, copies: &mut Copies, key: &ObjectKey) {
         let Some(entry) = copies.entries.get_mut(key) else { return };
         let version = entry.copy.as_ref().map(|copy| copy.resource_version.clone());
         entry.is_fencing = true;
@@ -476,6 +513,18 @@ impl Link {
             entry.unanswered = version;
             copies.queue.insert(key.clone());
             self.wake.notify_one();
+        }
+    }
+
+    /// Upstream's controllers wait out their back-off after a quota has grown, unless their object changes.
+    fn wake_starved(&self, copies: &mut Copies, namespace: &str) {
+        let starved = within(&copies.entries, namespace).filter(|(key, entry)| {
+            let is_short = |copy: &Observed| copy.replicas.map(u64::from) > Some(count(&copy.status, "replicas"));
+            let is_short_set = &*key.kind == kinds::STATEFUL_SET && entry.copy.as_deref().is_some_and(is_short);
+            entry.is_applied() && (is_short_set || copies.over_quota.contains(*key))
+        });
+        for key in starved.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.rewrite(copies, &key);
         }
     }
 
@@ -543,7 +592,11 @@ impl Link {
         } else {
             copies.over_quota.remove(&key);
         }
+        let is_raised = &*kind.id == kinds::QUOTA && old.is_some_and(|old| observed.allows_more_than(old));
         (entry.copy, entry.known_uid) = (Some(Arc::new(observed)), uid);
+        if entry.doubt_rights(self) {
+            entry.outcome.take_if(|(state, _)| *state == State::Applied);
+        }
         if changed && entry.verified.is_none() && matches!(entry.want, Want::Apply(_) | Want::Undecided) {
             entry.unverified = Some(content);
         }
@@ -553,6 +606,9 @@ impl Link {
             let at = entry.written.map_or(now, |written| written + REPAIR_INTERVAL);
             copies.retry(&key, at);
             self.wake.notify_one();
+        }
+        if is_raised {
+            self.wake_starved(copies, &key.namespace);
         }
         // The end of the list has everything reported, and waking the planner for each copy would cost as much as verifying it.
         if !listed || replan || kind.merges_status {

@@ -30,6 +30,7 @@ mod targets;
 mod tombstones;
 mod unplaced;
 mod unschedulable;
+mod unseen;
 mod versions;
 mod webhooks;
 
@@ -100,6 +101,8 @@ struct Unit {
     /// As stored. Nothing acts on a decision before it is.
     decision: Option<Record>,
     generation: i64,
+    /// The generation that this leader has inherited, if it [`unseen::is_steady`].
+    steady_generation: Option<i64>,
     state: UnitState,
     /// The next decision is on its way to the hub. This can be so in any state, since a write of the status runs beside it.
     writing: bool,
@@ -142,6 +145,7 @@ struct Index {
     skipped_webhooks: Vec<Skipped>,
     /// The Jobs, CronJobs and Pods that are changing clusters.
     handovers: BTreeSet<ObjectKey>,
+    unseen: unseen::Unseen,
 }
 
 /// The hub's objects that are neither templates nor policies.
@@ -202,6 +206,7 @@ async fn load_units(rest: &Client, members: &Registry) -> Result<(Units, BTreeSe
             staging,
             name: decision::name(&policy, &stored.namespace).into(),
             generation: meta.generation,
+            steady_generation: unseen::is_steady(&object, rest.env().clock.wall()).then_some(meta.generation),
             moving: stored.moving.then(|| members.now()),
             decision: Some(stored),
             report: object::status(&object).unwrap_or_default(),
@@ -288,6 +293,7 @@ impl Planner {
             self.inputs.hub.wake.notified().await;
         }
         self.inherit_workloads();
+        self.inherit_creations();
         self.dirty.all_policies = true;
         self.read_policies();
         self.dirty_all_namespaces();
@@ -356,6 +362,7 @@ impl Planner {
             self.review_restore();
             self.tend_rollouts();
             self.check_handovers();
+            self.check_unseen();
             self.warn_of_unplaced();
             self.release_clusters();
         }

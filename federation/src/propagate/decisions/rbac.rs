@@ -55,6 +55,13 @@ pub(crate) fn adds_subjects(binding: &Value, other: &Value) -> bool {
     common_subjects(binding, other).len() < items(binding, "/subjects").len()
 }
 
+/// The role or binding without what it grants. `None` if it grants nothing, or is of another kind.
+pub(crate) fn without_rights(object: &Value) -> Option<Value> {
+    let mut fields = object.as_object().filter(|_| is_rbac(object))?.clone();
+    fields.retain(|name, _| !matches!(name.as_str(), "subjects" | "rules" | "aggregationRule"));
+    Some(Value::Object(fields)).filter(|inert| inert != object)
+}
+
 /// Whether `role` may permit something that `other` does not. A rule that only several others cover counts as added.
 pub(crate) fn adds_rules(role: &Value, other: &Value) -> bool {
     // Each cluster fills in the rules of an aggregated role itself.

@@ -116,6 +116,8 @@ pub(crate) struct Adaptation {
     pub has_old_copy: bool,
     /// An at-most-one workload that still runs elsewhere without a Lease.
     pub has_unfenced_copy: bool,
+    /// The hub's revision at which a role or binding was last changed.
+    pub rights_revision: u64,
     /// A Namespace whose Pod Security level no user has chosen.
     pub has_default_level: bool,
     pub health_rule: Option<Arc<HealthRule>>,

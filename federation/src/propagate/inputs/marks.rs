@@ -15,6 +15,8 @@ pub(crate) const ADOPTED: &str = "adopted";
 pub(crate) const CREATED: &str = "created";
 /// Replaces the hash of a copy that the hub has stopped, until the next apply.
 pub(crate) const STOPPED: &str = "stopped";
+/// Keeps a copy that the hub deletes until its claims are safe.
+pub(crate) const CLAIMS_FINALIZER: &str = "federation.quorate.io/keep-claims";
 /// The fields of a claim that can be edited, once it is bound.
 pub(crate) const CLAIM_EDITS: [&str; 2] = ["/spec/resources/requests/storage", "/spec/volumeAttributesClassName"];
 
@@ -44,7 +46,10 @@ pub(crate) struct Marks {
     pub is_load_balancer: bool,
     /// It is labelled with the Pod Security level `baseline`.
     pub is_baseline: bool,
+    /// Other than the hub's.
     pub has_finalizers: bool,
+    /// It has [`CLAIMS_FINALIZER`].
+    pub is_guarded: bool,
     /// Another manager has fields outside the subresources.
     pub is_shared: bool,
     /// The first field that a client has added, with that client.
@@ -98,7 +103,8 @@ impl Marks {
             addition: addition(managers, origin),
             has_old_status: kind.definition.is_some() && has_old_status(&object["status"], managers),
             is_unenforced: &*kind.id == kinds::QUOTA && object["spec"]["hard"] != object["status"]["hard"],
-            has_finalizers: !meta.finalizers.is_empty(),
+            has_finalizers: meta.finalizers.iter().any(|name| name != CLAIMS_FINALIZER),
+            is_guarded: meta.has_finalizer(CLAIMS_FINALIZER),
             runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
             scale: scale
                 .and_then(|(count, generation)| Some(Box::new((count.parse().ok()?, generation.parse().ok()?)))),

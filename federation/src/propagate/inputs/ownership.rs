@@ -81,6 +81,17 @@ fn part<'a>(parent: &'a Value, entry: &str) -> Option<&'a Value> {
     })
 }
 
+/// Those of `fields` that are in `earlier`, and no longer in `sent`.
+pub(crate) fn removed(fields: &Value, earlier: &Value, sent: &Value) -> Option<Value> {
+    let found = fields.as_object()?.iter().filter_map(|(entry, inner)| {
+        let kept = part(sent, entry);
+        let below = removed(inner, part(earlier, entry)?, kept.unwrap_or(&Value::Null));
+        let is_leaf = inner.as_object().is_some_and(serde_json::Map::is_empty);
+        Some((entry.clone(), below.or_else(|| (is_leaf && kept.is_none()).then(|| inner.clone()))?))
+    });
+    Some(found.collect::<serde_json::Map<_, _>>()).filter(|found| !found.is_empty()).map(Value::Object)
+}
+
 /// Removes from another manager's `fields` what the sender has in `own` and no longer in `sent`. An item or struct goes
 /// as a whole, with the defaults that only the other manager has.
 pub(crate) fn disown_removed(fields: &mut Value, own: &Value, sent: &Value) {
@@ -156,6 +167,17 @@ mod tests {
             json!({"f:labels": {"f:old": {}, "f:local": {}}, "f:containers": {&web: container, &proxy: container}});
         disown_removed(&mut other, &own, &json!({"containers": [{"name": "web"}]}));
         assert_eq!(other, json!({"f:labels": {"f:local": {}}, "f:containers": {&web: {"f:name": {}}}}));
+    }
+
+    #[test]
+    fn a_clients_field_counts_as_removed_only_if_the_sender_once_had_it() {
+        let level = r#"k:{"name":"LEVEL"}"#;
+        let other = json!({"f:data": {"f:kept": {}, "f:old": {}, "f:local": {}}, "f:env": {level: {"f:value": {}}}});
+        let earlier = json!({"data": {"kept": "1", "old": "1"}, "env": [{"name": "LEVEL", "value": "info"}]});
+
+        let expected = json!({"f:data": {"f:old": {}}, "f:env": {level: {"f:value": {}}}});
+        assert_eq!(removed(&other, &earlier, &json!({"data": {"kept": "2"}})), Some(expected));
+        assert_eq!(removed(&other, &earlier, &earlier), None);
     }
 
     #[test]

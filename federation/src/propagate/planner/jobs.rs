@@ -23,7 +23,7 @@ use crate::propagate::status::merge::count;
 pub(super) const OUTAGE_WAIT: Duration = Duration::from_mins(1);
 
 /// Whether the decision gives a Job, CronJob or Pod to one cluster. At-most-one has its Lease for that.
-fn runs_once(record: &Record) -> bool {
+pub(super) fn runs_once(record: &Record) -> bool {
     (record.divided || record.clusters.len() == 1) && record.lease_seconds.is_none()
 }
 
@@ -118,14 +118,15 @@ impl Inputs {
         // The old copy gets no updates, so only its removal suspends it.
         let waits =
             target.template.body["spec"]["suspend"] != true && !quorate_env::bugs::happens("job-starts-beside-old");
-        target.adaptation.has_old_copy = waits && old.iter().any(|(name, peer)| !is_given_up(name, peer));
+        let is_unseen = old.is_empty() && self.may_land_late(key, unit);
+        target.adaptation.has_old_copy = waits && (is_unseen || old.iter().any(|(name, it)| !is_given_up(name, it)));
 
         let new = self.peers.get(home).filter(|peer| peer.runs(&target.template));
         // A duplicate does work of its own, which the copy in the remaining cluster does not replace.
         let is_replacement = (record.divided || policy.spec.count().is_some()) && !is_duplicated;
         wanted.is_handed_over = is_replacement && new.is_some_and(Peer::is_writable);
         wanted.runs_once = is_replacement || new.is_none();
-        !old.is_empty()
+        is_unseen || !old.is_empty()
     }
 
     /// An at-most-one copy is not written while one that no Lease stops runs in another cluster. Returns

@@ -16,7 +16,7 @@ use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::decisions::placing::{self, Destination};
 use crate::propagate::decisions::render::{self, Adaptation, Rendered, Target};
-use crate::propagate::decisions::shares;
+use crate::propagate::decisions::{rbac, shares};
 use crate::propagate::inputs::defaults::Defaulted;
 use crate::propagate::inputs::kinds::{self, ObjectKey, within};
 use crate::propagate::inputs::template::{Template, remove};
@@ -155,6 +155,13 @@ impl Inputs {
         targets
     }
 
+    fn date_rights(&self, key: &ObjectKey, wanted: &mut Wanted) {
+        for target in wanted.targets.values_mut().filter(|target| rbac::is_rbac(&target.template.body)) {
+            let revision = self.store.get(key).and_then(|stored| stored.resource_version.parse().ok());
+            target.adaptation.rights_revision = revision.unwrap_or_default();
+        }
+    }
+
     /// A member's own Namespace has a level of its own, which the hub leaves alone.
     fn enforce_pod_security(&self, template: &Template, targets: &mut BTreeMap<String, Target>) {
         let is_workload = shares::pod_template_in(&template.kind, &template.body).is_some()
@@ -260,6 +267,7 @@ impl Planner {
         if let Some((_, record)) = winner.and_then(Unit::settled).filter(|(_, record)| !record.stateful.is_empty()) {
             wanted.untouched.extend(self.inputs.unidentified(record, key));
         }
+        self.inputs.date_rights(key, &mut wanted);
         let has_old_copy = winner.is_some_and(|unit| {
             self.inputs.hand_over(key, unit, &mut wanted) || self.inputs.await_unfenced(key, unit, &mut wanted)
         });

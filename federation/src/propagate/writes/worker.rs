@@ -18,7 +18,7 @@ use crate::object::{self, Reference};
 use crate::propagate::Catalog;
 use crate::propagate::inputs::kinds::{self, Kind, ObjectKey};
 use crate::propagate::inputs::{claims, lookup, served, survey};
-use crate::propagate::link::{Copies, Link, Listing, Want};
+use crate::propagate::link::{Copies, Link, Listing};
 use crate::watcher::{self, Event, Source};
 
 pub(crate) const AUTOSCALERS: Resource =
@@ -133,11 +133,7 @@ fn next_task(copies: &mut Copies, kinds: &Catalog, cursor: &mut Cursor, writing:
             || kind.replicas.is_some() && copies.autoscalers.is_none();
         let autoscaled = kind.replicas.is_some() && copies.autoscaler_of(&key).is_some();
         let Some(entry) = copies.entries.get_mut(&key) else { continue };
-        if !awaits_list
-            && !awaits_namespace
-            && !entry.is_settled()
-            && matches!(entry.want, Want::Apply(_) | Want::Leave(_))
-        {
+        if !awaits_list && !awaits_namespace && entry.is_due() {
             return Some(Task::take(key, kind, entry, autoscaled).in_version(copies.versions.get(&kind.id)));
         }
     }

@@ -2,6 +2,7 @@
 
 mod adapt;
 mod grants;
+mod guard;
 mod leave;
 mod order;
 mod scale;
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use http::Method;
 use quorate_env::clock::Instant;
 use quorate_env::contain::contain_async;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::kinds::{Kind, ObjectKey, is_indivisible, within};
 use crate::propagate::inputs::marks::{self, Origin};
 use crate::propagate::inputs::template::remove;
-use crate::propagate::link::{Entry, HANDOVER_MANAGER, Link, ON_STANDBY, Observed, Surplus, Want, digest};
+use crate::propagate::link::{Entry, HANDOVER_MANAGER, Link, ON_STANDBY, Observed, Step, Surplus, Want, digest};
 use crate::propagate::status::report::{DRIFTED, State};
 use crate::propagate::{FIELD_MANAGER, Hub};
 
@@ -35,7 +35,9 @@ const RETRY_JITTER: f64 = 0.5;
 /// How often a conflict or a lost connection is retried before it is reported.
 const QUIET_FAILURES: u32 = 4;
 /// For how long an API server works on a request.
-const MEMBER_TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_mins(1);
+/// An apply ignores its resourceVersion if it creates the object. No object has this one, so it can do nothing else.
+const ONLY_CREATE: &str = "1";
 
 /// A snapshot of an [`Entry`], taken when work on it starts.
 #[derive(Debug)]
@@ -51,6 +53,7 @@ pub(crate) struct Task {
     autoscaled: bool,
     surplus: Option<Surplus>,
     unanswered: Option<Box<str>>,
+    earlier: Option<Arc<Target>>,
 }
 
 enum Done {
@@ -77,6 +80,7 @@ impl Task {
             autoscaled,
             surplus: None,
             unanswered: entry.unanswered.clone(),
+            earlier: entry.earlier.clone(),
         }
     }
 
@@ -115,21 +119,23 @@ impl Task {
                 entry.unanswered = version;
             }
         };
-        note(self.copy.as_ref().map(|copy| copy.resource_version.clone()));
         let may_start = self.copy.is_none() && is_indivisible(&self.key.kind);
-        let earlier = self.note_creation(link, may_start.then(|| link.rest.env().clock.now() + MEMBER_TIMEOUT));
+        if may_start {
+            link.hub.prove_lead().await?;
+        }
+        note(self.copy.as_ref().map(|copy| copy.resource_version.clone()));
+        let may_land_until = link.rest.env().clock.now() + MEMBER_TIMEOUT;
+        let earlier = may_start.then(|| self.note_creation(link, Some(may_land_until)));
 
         let result = write.await;
         match &result {
-            Ok(_) => {
-                note(None);
-                self.note_creation(link, None);
-            }
-            Err(error) if error.is_refused() => {
-                note(self.unanswered.clone());
-                self.note_creation(link, earlier);
-            }
-            Err(_) => {}
+            Ok(_) => note(None),
+            Err(error) if error.is_refused() => note(self.unanswered.clone()),
+            Err(_) => return result,
+        }
+        // An earlier creation without an answer can still land once this copy is gone.
+        if let Some(earlier) = earlier {
+            self.note_creation(link, earlier);
         }
         result
     }
@@ -187,6 +193,7 @@ pub(crate) async fn perform(link: &Link, mut task: Task) {
     let (before, surplus) = (entry.outcome.clone(), entry.surplus);
     let mut retry = None;
     if entry.want == task.want {
+        entry.earlier.take_if(|_| unsettled.is_none());
         entry.failures = if unsettled.is_some() { entry.failures.saturating_add(1) } else { 0 };
         let delay = (RETRY_MIN * (1 << entry.failures.min(10))).min(RETRY_MAX);
         retry = unsettled.as_ref().map(|_| now + link.rest.env().random.jitter(delay, RETRY_JITTER));
@@ -231,12 +238,19 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
     match (task.copy.clone(), target) {
         (None, None) => Ok(Done::Absent),
         (None, Some(target)) if target.template.finished => Ok(Done::Absent),
+        (Some(copy), target)
+            if copy.marks.is_guarded && (copy.terminating || task.want != Want::Leave(Step::Remove)) =>
+        {
+            Box::pin(guard::lift(link, task, &copy)).await?;
+            let state = if target.is_some() { State::Pending } else { State::DeletionPending };
+            Ok(Done::Unsettled(state, String::new()))
+        }
         (Some(copy), target) if copy.terminating => {
             let state = if target.is_some() { State::Pending } else { State::DeletionPending };
             Ok(Done::Unsettled(state, "the old copy is terminating; check its finalizers if this lasts".to_owned()))
         }
         (Some(copy), None) => {
-            let Want::Leave(step) = task.want else { return Ok(Done::Absent) };
+            let Want::Leave(step) = task.want else { return Ok(Done::Unsettled(State::Pending, String::new())) };
             leave::take(link, task, &copy, step).await
         }
         (copy, Some(target)) => {
@@ -365,6 +379,7 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         return Ok(Done::Unsettled(State::Pending, message));
     }
 
+    Box::pin(grants::create_inert(link, task, target, &body, path)).await?;
     let _role_lock = match Box::pin(grants::clear(link, task, &body)).await? {
         Clearance::Write(guard) => guard,
         Clearance::Wait { message, subjects } => {
@@ -397,6 +412,8 @@ async fn send(
             body["metadata"]["resourceVersion"] = hand_over(link, path, &body, &pointer, copy).await?;
         }
         Box::pin(takeover::free_removed_fields(link, task, &mut body, path)).await?;
+    } else {
+        body["metadata"]["resourceVersion"] = json!(ONLY_CREATE);
     }
     if task.is_in_doubt() && copy.is_some_and(|it| it.marks.seen_revision >= link.hub.latest.load(Ordering::Relaxed)) {
         // A new revision in the annotations makes this write a change, which fails the earlier one's precondition.
@@ -409,9 +426,7 @@ async fn send(
     if target.override_count() > 0 {
         annotations[render::OVERRIDES] = json!(target.override_count().to_string());
     }
-    // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
-    let url = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());
-    let request = |body: &Value| Request::new(Method::PATCH, &url, Some(("application/apply-patch+yaml", body)));
+    let request = |body: &Value| Request::apply(path, FIELD_MANAGER, body).query("fieldValidation", "Strict");
     let result = task.send(link, link.rest.request(&request(&body))).await;
 
     if let Some(refusal) = result.as_ref().err().filter(|error| error.code() == Some(422))

@@ -334,6 +334,28 @@ async fn the_quota_for_one_claim_goes_to_the_cluster_that_mounts_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_whose_pods_a_quota_refused_is_touched_once_that_quota_has_grown() {
+    let mut lab = shop(only("eu")).await;
+    let enforce = |lab: &Lab, pods: &str| {
+        lab.eu.patch("resourcequotas", "shop", "all", &json!({"status": {"hard": {"pods": pods}}}));
+    };
+    create(&lab.hub, "ResourceQuota", "all", json!({"hard": {"pods": "9"}}));
+    lab.settle().await;
+    enforce(&lab, "3");
+    let refusal = json!({"type": "ReplicaFailure", "status": "True", "message": "exceeded quota: all, requested"});
+    lab.eu.patch("deployments", "shop", "web", &json!({"status": {"conditions": [refusal]}}));
+    lab.settle().await;
+
+    let annotations = |lab: &Lab| field(lab, "deployments", "web", "/metadata/annotations");
+    let before = annotations(&lab);
+    for (pods, is_touched) in [("2", false), ("9", true)] {
+        enforce(&lab, pods);
+        lab.settle().await;
+        assert_eq!(annotations(&lab) != before, is_touched, "{pods}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_autoscaled_copy_stays_at_zero_unless_the_hub_has_set_that() {
     let mut lab = shop(only("eu")).await;
     let target = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}});

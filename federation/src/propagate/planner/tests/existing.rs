@@ -1,5 +1,7 @@
 //! Placement that starts from the members' claims and running objects.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::lab::Lab;
@@ -67,6 +69,7 @@ async fn a_bound_claim_decides_and_an_unread_cluster_is_waited_for() {
     lab.place("shop", divided()).await;
     lab.depose();
     lab.lost.insert("us");
+    lab.pass(Duration::from_secs(1)).await;
     assert_eq!(back_up(&mut lab).await, [0, 0]);
     assert_eq!(lab.reasons("shop")[0], "ClaimsUnknown");
 
@@ -246,6 +249,7 @@ async fn a_workload_returns_to_an_outdated_claim_only_if_the_user_allows_it() {
     );
 
     lab.depose();
+    lab.pass(Duration::from_secs(1)).await;
     assert_eq!(back_up(&mut lab).await, [0, 6]);
     assert_eq!(pods_in_eu(&lab), [0, 0]);
 

@@ -140,6 +140,48 @@ async fn a_write_that_lands_late_grants_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_former_leaders_write_that_lands_late_grants_nothing() {
+    let mut lab = readers(staged(json!({}))).await;
+    lab.us.delay_writes();
+    bind(&lab.hub, &["ann", "app", "bob"]);
+    lab.settle().await;
+    lab.depose();
+
+    let deliver = lab.us.resume_writes();
+    bind(&lab.hub, &["ann", "app"]);
+    permit(&lab.hub, "*");
+    lab.settle().await;
+    deliver();
+    assert_members_follow_the_hub(&lab);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_creation_that_lands_after_the_revocation_grants_nothing() {
+    let mut lab = shop(staged(json!({}))).await;
+    permit(&lab.hub, "secrets");
+    lab.settle().await;
+    lab.us.delay_writes();
+    bind(&lab.hub, &["bob"]);
+    lab.settle().await;
+
+    let deliver = lab.us.resume_writes();
+    lab.hub.set("rolebindings", "shop", "readers", None);
+    lab.settle().await;
+    let revoked = rights_over_time(&lab.us).len();
+    deliver();
+    assert_eq!(rights_over_time(&lab.us)[revoked..], [[""; 0]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_rewrite_unchanged_rights() {
+    let mut lab = readers(staged(json!({}))).await;
+    let writes = rights_over_time(&lab.us).len();
+    lab.depose();
+    lab.settle().await;
+    assert_eq!(rights_over_time(&lab.us).len(), writes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_binding_does_not_reach_a_members_own_wider_role() {
     let mut lab = shop(staged(json!({}))).await;
     permit(&lab.eu, "pods");
@@ -147,11 +189,12 @@ async fn a_binding_does_not_reach_a_members_own_wider_role() {
     permit(&lab.hub, "pods");
     bind(&lab.hub, &["bob"]);
     lab.settle().await;
-    assert_eq!(lab.copies("rolebindings", "readers"), [Some(1), None]);
+    assert_eq!([rights(&lab.eu), rights(&lab.us)], [vec!["bob:pods"], vec![]]);
 
     lab.hub.set("roles", "shop", "reader", None);
     lab.pass(LONG).await;
-    assert_eq!(lab.copies("rolebindings", "readers"), [Some(1), None]);
+    assert_eq!(rights(&lab.eu), ["bob:pods"]);
+    assert!(rights_over_time(&lab.us).iter().all(Vec::is_empty));
 }
 
 #[tokio::test(start_paused = true)]

@@ -149,3 +149,115 @@ async fn a_job_that_has_finished_unseen_does_not_run_again_in_its_new_cluster() 
     assert_eq!(lab.copies("jobs", "once"), [None; 2]);
     assert!(lab.us.history().iter().all(|(plural, _)| plural != "jobs"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_starts_a_job_elsewhere_only_when_its_predecessors_creation_can_no_longer_land() {
+    for lands in [false, true] {
+        let mut lab = Lab::new();
+        lab.place("shop", only("eu")).await;
+        lab.eu.delay_writes();
+        create(&lab.hub, "Job", "once", json!({}));
+        lab.settle().await;
+        lab.depose();
+
+        let deliver = lab.eu.resume_writes();
+        lab.eu.refuse_writes(Some("jobs"));
+        lab.place("shop", only("us")).await;
+        assert_eq!(lab.copies("jobs", "once"), [None; 2]);
+
+        lab.eu.refuse_writes(None);
+        if lands {
+            deliver();
+            assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
+        }
+        lab.pass(LONG).await;
+        assert_eq!(lab.copies("jobs", "once"), [None, Some(1)], "{lands}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_starts_a_job_at_once_under_a_decision_that_has_long_been_the_same() {
+    for (cluster, expected) in [("eu", [Some(1), None]), ("us", [None; 2])] {
+        let mut lab = Lab::new();
+        lab.place("shop", only("eu")).await;
+        lab.depose();
+        let (_, decision) = lab.hub.history().into_iter().find(|(plural, _)| plural == "placementdecisions").unwrap();
+        let old = json!({"metadata": {"managedFields": [{"time": "2020-01-01T00:00:00Z"}]}});
+        lab.hub.patch("placementdecisions", "", decision["metadata"]["name"].as_str().unwrap(), &old);
+
+        create(&lab.hub, "Job", "once", json!({}));
+        lab.eu.refuse_writes((cluster == "us").then_some("jobs"));
+        lab.place("shop", only(cluster)).await;
+        assert_eq!(lab.copies("jobs", "once"), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_creation_does_not_overwrite_a_newer_copy() {
+    let mut lab = Lab::new();
+    lab.place("shop", only("eu")).await;
+    lab.eu.delay_writes();
+    create(&lab.hub, "Secret", "login", json!({"password": "leaked"}));
+    lab.settle().await;
+
+    let deliver = lab.eu.resume_writes();
+    create(&lab.hub, "Secret", "login", json!({"password": "new"}));
+    lab.settle().await;
+    deliver();
+    assert_eq!(lab.eu.get("secrets", "shop", "login").unwrap()["spec"], json!({"password": "new"}));
+}
+
+/// The Database `orders` is moving to `us`, and its deletion in `eu` has had no answer. Also returns what delivers that.
+async fn deleting_a_database() -> (Lab, impl FnOnce()) {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.place("shop", only("eu")).await;
+    lab.place("shop", only("us")).await;
+
+    lab.eu.delay_writes();
+    make_ready(&lab.us, "databases", "orders");
+    lab.settle().await;
+    lab.eu.resume_writes()();
+    lab.eu.delay_writes();
+    lab.settle().await;
+
+    lab.depose();
+    let deliver = lab.eu.resume_writes();
+    (lab, deliver)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_is_created_while_its_owners_deletion_is_on_its_way_is_kept() {
+    let (mut lab, deliver) = deleting_a_database().await;
+    create_owned(&lab.eu, CLAIMS, "data", "databases", "orders");
+    deliver();
+    lab.settle().await;
+
+    assert_eq!(lab.copies("databases", "orders"), [None, Some(1)]);
+    assert_eq!(lab.eu.get(CLAIMS, "shop", "data").unwrap()["metadata"]["ownerReferences"], json!([]));
+    assert!(lab.eu.deletions().iter().all(|options| options["propagationPolicy"] == "Background"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn such_a_claim_of_a_dependent_is_kept_with_that_dependent() {
+    let (mut lab, deliver) = deleting_a_database().await;
+    create(&lab.eu, "StatefulSet", "pg", json!({}));
+    create_owned(&lab.eu, "statefulsets", "pg", "databases", "orders");
+    create_owned(&lab.eu, CLAIMS, "data-pg-0", "statefulsets", "pg");
+    deliver();
+    lab.settle().await;
+
+    assert_eq!(lab.copies("databases", "orders"), [None, Some(1)]);
+    assert_eq!(lab.eu.deletions().last().unwrap()["propagationPolicy"], "Orphan");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_is_found_to_have_claims_loses_the_hubs_finalizer_and_outlasts_its_late_deletion() {
+    let (mut lab, deliver) = deleting_a_database().await;
+    create_owned(&lab.eu, CLAIMS, "data", "databases", "orders");
+    lab.settle().await;
+    deliver();
+
+    let metadata = lab.eu.get("databases", "shop", "orders").unwrap()["metadata"].take();
+    assert_eq!([&metadata["finalizers"], &metadata["deletionTimestamp"]], [&json!([]), &Value::Null]);
+}

@@ -244,15 +244,16 @@ async fn a_binding_waits_for_every_placed_part_of_its_aggregated_role() {
     });
     lab.hub.patch("rolebindings", "shop", "bob", &binding);
     lab.pass(LONG).await;
-    assert_eq!(lab.copies("rolebindings", "bob")[0], None);
+    let subjects = |lab: &Lab| lab.eu.get("rolebindings", "shop", "bob").unwrap()["subjects"].take();
+    assert_eq!(subjects(&lab), Value::Null);
 
     lab.eu.refuse_writes(None);
     lab.pass(LONG).await;
-    assert_eq!(lab.copies("rolebindings", "bob")[0], None, "the member has not aggregated the narrower part");
+    assert_eq!(subjects(&lab), Value::Null, "the member has not aggregated the narrower part");
 
     lab.eu.patch("clusterroles", "", "support", &json!({"rules": rules("pods")}));
     lab.pass(LONG).await;
-    assert_eq!(lab.copies("rolebindings", "bob")[0], Some(1));
+    assert_eq!(subjects(&lab), binding["subjects"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! An API server that stores any kind, and serves watches. It has no validation, finalizers or controllers.
+//! An API server that stores any kind, and serves watches. It has no validation or controllers.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -14,7 +14,7 @@ use quorate_env::{Env, Random};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::client::{Client, api_client, text};
+use crate::client::{Client, api_client, items, text};
 
 /// Plural, namespace and name.
 type Key = (String, String, String);
@@ -153,12 +153,18 @@ impl Server {
                 (200, json!({"metadata": metadata, "items": items.map(|(_, object)| object).collect::<Vec<_>>()}))
             }
             (&Method::POST, _) => (200, self.patch(plural, namespace, text(&body, "/metadata/name"), &body)),
-            (_, None) if is_apply && version.is_none() => (200, self.set(plural, namespace, name, Some(body))),
+            (_, None) if is_apply && body["metadata"]["uid"].is_null() => {
+                (200, self.set(plural, namespace, name, Some(body)))
+            }
             (_, None) => (404, json!({})),
             (_, Some(old)) if version.is_some_and(|it| old["metadata"]["resourceVersion"] != it) => (409, json!({})),
             (&Method::GET, Some(old)) => (200, old),
-            (&Method::DELETE, _) => {
+            (&Method::DELETE, Some(old)) => {
                 self.0.send_modify(|state| state.deletions.push(body));
+                if has_finalizers(&old) {
+                    let ending = json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}});
+                    return (200, self.patch(plural, namespace, name, &ending));
+                }
                 (200, self.set(plural, namespace, name, None))
             }
             (_, Some(mut old)) => {
@@ -170,8 +176,10 @@ impl Server {
                         old["spec"] = json!({ "replicas": replicas });
                     }
                 }
+                let is_held = has_finalizers(&old) && old["metadata"]["deletionTimestamp"].is_string();
                 merge(&mut old, &body);
-                (200, self.set(plural, namespace, name, Some(old)))
+                let is_gone = is_held && !has_finalizers(&old) && head.uri.path().starts_with("/apis/example.com/");
+                (200, self.set(plural, namespace, name, (!is_gone).then_some(old)))
             }
         }
     }
@@ -210,6 +218,10 @@ impl Server {
         let random = Random::seeded(self.0.borrow().log.len() as u64);
         api_client(kube::Client::new(service, "default"), Env { random, ..Env::real() })
     }
+}
+
+fn has_finalizers(object: &Value) -> bool {
+    !items(object, "/metadata/finalizers").is_empty()
 }
 
 fn parameter(head: &http::request::Parts, name: &str) -> String {

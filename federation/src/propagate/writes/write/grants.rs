@@ -8,6 +8,8 @@
 //!
 //! Both sides are read from their API servers, because the watches of two kinds are not ordered with each other.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
@@ -16,9 +18,9 @@ use crate::client::{Error, items, text};
 use crate::propagate::MANAGED_LABEL;
 use crate::propagate::decisions::rbac::{self, BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, ROLES};
 use crate::propagate::decisions::release::CLUSTER_ROLE;
-use crate::propagate::decisions::render::contains;
+use crate::propagate::decisions::render::{self, Target, contains};
 use crate::propagate::inputs::kinds::ObjectKey;
-use crate::propagate::link::{Link, Want};
+use crate::propagate::link::{Link, Observed, Want};
 
 pub(super) enum Clearance<'a> {
     /// Hold the guard until the write is answered.
@@ -28,6 +30,24 @@ pub(super) enum Clearance<'a> {
         /// The subjects to which the binding is reduced meanwhile.
         subjects: Option<Value>,
     },
+}
+
+/// Creates a missing role or binding without its rights. A creation can land late, even after the copy was deleted,
+/// whereas the update that adds the rights has a precondition.
+pub(super) async fn create_inert(
+    link: &Link,
+    task: &mut Task,
+    target: &Target,
+    body: &Value,
+    path: &str,
+) -> Result<(), Error> {
+    let Some(mut inert) = task.copy.is_none().then(|| rbac::without_rights(body)).flatten() else { return Ok(()) };
+    render::seal(&mut inert);
+
+    let created = super::send(link, task, target, inert, None, path).await?;
+    link.observe(&task.kind, created.clone(), true, false);
+    task.copy = Some(Arc::new(Observed::new(&task.kind, created)?.0));
+    Ok(())
 }
 
 /// Decides whether the rendered copy `body` may be written now.
@@ -151,10 +171,14 @@ async fn hub_grants(link: &Link, key: &ObjectKey, role: &Value, binding: &Value)
 }
 
 /// Whether an unanswered write can still change the object. Its own task ends the doubt by writing it again.
+/// Of a copy that is not listed so far, that is unknown.
 fn is_in_doubt(link: &Link, key: &ObjectKey, object: &Value) -> bool {
     let copies = link.copies.lock();
     let entry = copies.entries.get(key).filter(|entry| matches!(entry.want, Want::Apply(_) | Want::Leave(_)));
-    entry.is_some_and(|entry| entry.unanswered.as_deref() == Some(text(object, "/metadata/resourceVersion")))
+    entry.is_some_and(|entry| {
+        entry.unanswered.as_deref() == Some(text(object, "/metadata/resourceVersion"))
+            || entry.copy.is_none() && link.is_source_of(key, object)
+    })
 }
 
 fn role_path(role: &ObjectKey) -> String {

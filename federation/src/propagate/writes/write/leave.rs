@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Done, Task, held, paused};
+use super::{Done, Task, guard, held, paused};
 use crate::client::{Error, Request, items, text};
 use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::deletion::{Options, Propagation};
@@ -42,6 +42,7 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
             let options = Options { propagation_policy: Propagation::Foreground, ..Options::default() };
             delete(link, task, copy, options).await?;
         }
+        Step::Remove if task.kind.definition.is_some() => Box::pin(guard::delete(link, task, copy)).await?,
         Step::Remove => delete(link, task, copy, Options::default()).await?,
         Step::Delete(_) if &*task.kind.id == kinds::DEFINITION && Box::pin(has_own_objects(link, task)).await? => {
             return release(link, task, copy).await.map(|()| Done::Absent);
@@ -104,12 +105,22 @@ async fn has_own_objects(link: &Link, task: &Task) -> Result<bool, Error> {
 }
 
 async fn delete(link: &Link, task: &Task, copy: &Observed, options: Options) -> Result<(), Error> {
+    delete_version(link, task, (&copy.uid, &copy.resource_version), options).await.map(drop)
+}
+
+/// Returns the member's answer, which is the object if finalizers keep it.
+pub(super) async fn delete_version(
+    link: &Link,
+    task: &Task,
+    (uid, version): (&str, &str),
+    options: Options,
+) -> Result<Value, Error> {
     let mut body = json!(options);
     (body["apiVersion"], body["kind"]) = (json!("v1"), json!("DeleteOptions"));
-    body["preconditions"] = json!({ "uid": copy.uid, "resourceVersion": copy.resource_version });
+    body["preconditions"] = json!({ "uid": uid, "resourceVersion": version });
     match task.send(link, link.rest.request(&Request::delete(&task.kind.path(&task.key), &body))).await {
-        Err(error) if !error.is_not_found() => Err(error),
-        _ => Ok(()),
+        Err(error) if error.is_not_found() => Ok(Value::Null),
+        result => result,
     }
 }
 
@@ -117,7 +128,7 @@ async fn stop(link: &Link, task: &Task, copy: &Observed) -> Result<(), Error> {
     let Some((field, value)) = marks::stop_field(&task.kind).filter(|_| copy.marks.is_stoppable) else { return Ok(()) };
     let annotations = json!({ render::HASH: marks::STOPPED, render::REVISION: link.hub.revision.to_string() });
     let metadata = json!({ "resourceVersion": copy.resource_version, "annotations": annotations });
-    patch(link, task, &json!({ "metadata": metadata, "spec": { field: value } })).await
+    patch(link, task, &json!({ "metadata": metadata, "spec": { field: value } })).await.map(drop)
 }
 
 /// Removes the hub's marks and its ownership of fields, and leaves the content as it is.
@@ -142,7 +153,7 @@ async fn release(link: &Link, task: &Task, copy: &Observed) -> Result<(), Error>
     Ok(())
 }
 
-async fn patch(link: &Link, task: &Task, patch: &Value) -> Result<(), Error> {
+pub(super) async fn patch(link: &Link, task: &Task, patch: &Value) -> Result<Value, Error> {
     let path = format!("{}?fieldManager={FIELD_MANAGER}", task.kind.path(&task.key));
-    task.send(link, link.rest.patch(&path, patch)).await.map(drop)
+    task.send(link, link.rest.patch(&path, patch)).await
 }

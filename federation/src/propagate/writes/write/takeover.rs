@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Task;
 use crate::client::{Error, Request, items, text};
 use crate::propagate::FIELD_MANAGER;
+use crate::propagate::decisions::render;
 use crate::propagate::inputs::{kinds, ownership};
 use crate::propagate::link::Link;
 
@@ -35,12 +36,19 @@ pub(super) async fn free_removed_fields(link: &Link, task: &Task, body: &mut Val
     }
     let live = link.rest.get(path).await?.unwrap_or_default();
     let before = items(&live, "/metadata/managedFields");
-    let Some(own) = before.iter().find(|entry| ownership::is_hubs(entry)) else { return Ok(()) };
+    let Some(own) = before.iter().position(ownership::is_hubs) else { return Ok(()) };
+
+    // A client that edits a field takes it from the hub, which gets no chance to take it back during a pause.
+    let earlier = task.earlier.as_ref().and_then(|target| render::render(&link.hub.id, target).ok());
+    let others = before.iter().filter(|entry| is_other(entry));
+    let lost = others.filter_map(|entry| ownership::removed(&entry["fieldsV1"], earlier.as_ref()?, body));
+    let own_fields = lost.fold(before[own]["fieldsV1"].clone(), |all, lost| merge::merged(all, &lost));
 
     let mut managers = before.to_vec();
     for entry in managers.iter_mut().filter(|entry| is_other(entry)) {
-        ownership::disown_removed(&mut entry["fieldsV1"], &own["fieldsV1"], body);
+        ownership::disown_removed(&mut entry["fieldsV1"], &own_fields, body);
     }
+    managers[own]["fieldsV1"] = own_fields;
     if managers == before { Ok(()) } else { set_managers(link, path, body, &managers).await }
 }
 

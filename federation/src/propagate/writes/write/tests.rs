@@ -1,10 +1,10 @@
+use http::Method;
 use parking_lot::Mutex;
 
 use super::*;
 use crate::mock;
 use crate::propagate::Hub;
 use crate::propagate::inputs::template::Template;
-use crate::propagate::link::Step;
 
 /// The revision at which the leader under test started.
 const OWN_REVISION: u64 = 10;
