@@ -205,7 +205,9 @@ impl Hub {
             Self::write_term(&self.rest).await?;
             *led_at = now;
         }
-        Ok(())
+
+        let is_valid = self.rest.env().clock.now() < *led_at + LEAD_PROOF_VALIDITY;
+        if is_valid { Ok(()) } else { Err(Error::NoAnswer("the hub's store answered too late".to_owned())) }
     }
 
     /// A copy with a later revision was written by a newer leader, or before the hub's disks were put back. A fenced

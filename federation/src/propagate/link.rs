@@ -227,10 +227,13 @@ impl Entry {
         matches!(self.outcome, Some((State::Applied, _)))
     }
 
+    pub(super) fn is_guarded(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| copy.marks.is_guarded)
+    }
+
     /// Whether a task may have anything to do.
     pub(super) fn is_due(&self) -> bool {
-        let is_guarded = self.copy.as_ref().is_some_and(|copy| copy.marks.is_guarded);
-        is_guarded || matches!(self.want, Want::Apply(_) | Want::Leave(_)) && !self.is_settled()
+        self.is_guarded() || matches!(self.want, Want::Apply(_) | Want::Leave(_)) && !self.is_settled()
     }
 
     /// A role or binding that has changed since an earlier leader wrote its copy may have had a version in between,
@@ -607,7 +610,7 @@ impl Link {
             copies.retry(&key, at);
             self.wake.notify_one();
         }
-        if is_raised {
+        if is_raised && !copies.is_paused && !self.hub.restore.lock().holds(&self.uid) {
             self.wake_starved(copies, &key.namespace);
         }
         // The end of the list has everything reported, and waking the planner for each copy would cost as much as verifying it.

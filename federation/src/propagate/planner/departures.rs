@@ -75,7 +75,9 @@ impl Planner {
                 self.inputs.now() >= peer.member.since + OUTAGE_WAIT || !single.any(|(_, entry)| entry.copy.is_some())
             }
             Reach::Reachable => {
-                copies.is_read() && single.all(|(key, entry)| is_planned(&key.namespace) && !is_stopping(entry))
+                copies.is_read()
+                    && single.all(|(key, entry)| is_planned(&key.namespace) && !is_stopping(entry))
+                    && !copies.entries.values().any(|entry| entry.is_guarded())
             }
         }
     }

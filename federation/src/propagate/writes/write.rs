@@ -265,6 +265,11 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
     }
 }
 
+/// Whether the member's admission has not accepted a write, as opposed to a conflict or an outage.
+fn is_rejected(error: &Error) -> bool {
+    matches!(error.code(), Some(400 | 403 | 422)) || error.message().contains("failed calling webhook")
+}
+
 fn held(state: State) -> Done {
     Done::Unsettled(state, "held because the hub was restored; see quorate federation confirm-restore".to_owned())
 }

@@ -292,3 +292,36 @@ async fn a_new_copy_scales_away_no_pod_with_claims_that_an_earlier_one_has_left(
         lab.depose();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_aggregated_role_waits_for_its_parts_if_its_binding_came_first() {
+    let object = |kind: &str, fields: Value| {
+        with(with(fields, "apiVersion", json!("rbac.authorization.k8s.io/v1")), "kind", json!(kind))
+    };
+    let part = |resource: &str| {
+        let rules = json!([{"apiGroups": [""], "resources": [resource], "verbs": ["get"]}]);
+        object("ClusterRole", json!({"metadata": {"labels": {"to": "support"}}, "rules": rules}))
+    };
+    let mut lab = Lab::new();
+    lab.hub.patch("clusterroles", "", "part", &part("secrets"));
+    let roles = with(only("eu"), "clusterResources", json!([{"kind": "ClusterRole"}]));
+    lab.hub.set("clusterplacements", "", "roles", Some(json!({ "spec": roles })));
+    let role = json!({"kind": "ClusterRole", "name": "support"});
+    let binding = json!({"roleRef": role, "subjects": [{"kind": "User", "name": "bob"}]});
+    lab.hub.patch("rolebindings", "shop", "bob", &object("RoleBinding", binding));
+    lab.place("shop", only("eu")).await;
+
+    // A terminating copy gets no updates.
+    lab.eu.patch("clusterroles", "", "part", &json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}}));
+    lab.settle().await;
+    lab.hub.patch("clusterroles", "", "part", &part("pods"));
+    let rule = json!({"clusterRoleSelectors": [{"matchLabels": {"to": "support"}}]});
+    lab.hub.patch("clusterroles", "", "support", &object("ClusterRole", json!({ "aggregationRule": rule })));
+    lab.settle().await;
+    let aggregated = |lab: &Lab| lab.eu.get("clusterroles", "", "support").unwrap()["aggregationRule"].take();
+    assert_eq!(aggregated(&lab), Value::Null);
+
+    lab.eu.set("clusterroles", "", "part", None);
+    lab.pass(LONG).await;
+    assert_eq!(aggregated(&lab), rule);
+}

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
-use super::Task;
+use super::{Task, is_rejected};
 use crate::client::{Error, items, text};
 use crate::propagate::MANAGED_LABEL;
 use crate::propagate::decisions::rbac::{self, BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, ROLES};
@@ -44,7 +44,11 @@ pub(super) async fn create_inert(
     let Some(mut inert) = task.copy.is_none().then(|| rbac::without_rights(body)).flatten() else { return Ok(()) };
     render::seal(&mut inert);
 
-    let created = super::send(link, task, target, inert, None, path).await?;
+    let created = match super::send(link, task, target, inert, None, path).await {
+        // A policy of the member may accept only the whole object.
+        Err(error) if is_rejected(&error) => return Ok(()),
+        result => result?,
+    };
     link.observe(&task.kind, created.clone(), true, false);
     task.copy = Some(Arc::new(Observed::new(&task.kind, created)?.0));
     Ok(())
@@ -108,7 +112,12 @@ async fn check_binding(link: &Link, role: &ObjectKey, binding: &Value) -> Result
     }
     compared.extend(parts.into_iter().filter(|part| link.is_source_of(&rbac::key_of(part), part)));
 
-    for role in compared {
+    first_wider(link, &compared, binding).await
+}
+
+/// The first of the member's roles that may give the binding's subjects more than the hub does.
+async fn first_wider(link: &Link, roles: &[&Value], binding: &Value) -> Result<Option<String>, Error> {
+    for role in roles {
         let key = rbac::key_of(role);
         if is_in_doubt(link, &key, role) || !hub_grants(link, &key, role, binding).await? {
             return Ok(Some(key.to_string()));
@@ -119,11 +128,12 @@ async fn check_binding(link: &Link, role: &ObjectKey, binding: &Value) -> Result
 
 /// The object in the member that forbids writing this role. The member's own bindings are its administrator's choice.
 async fn check_role(link: &Link, role: &ObjectKey, body: &Value) -> Result<Option<String>, Error> {
+    let roles =
+        if role.namespace.is_empty() { link.rest.list(&CLUSTER_ROLES, "", "").await?.items } else { Vec::new() };
     let mut reached = vec![role.clone()];
-    if role.namespace.is_empty() {
-        let roles = link.rest.list(&CLUSTER_ROLES, "", "").await?.items;
-        reached.extend(rbac::aggregates(body, &roles).into_iter().map(rbac::key_of));
-    }
+    reached.extend(rbac::aggregates(body, &roles).into_iter().map(rbac::key_of));
+    let mut parts = rbac::parts(body, &roles);
+    parts.retain(|part| rbac::key_of(part) != *role && link.is_source_of(&rbac::key_of(part), part));
 
     let mut bindings = Vec::new();
     let mut collect = |binding: Value| {
@@ -142,6 +152,9 @@ async fn check_role(link: &Link, role: &ObjectKey, body: &Value) -> Result<Optio
         if is_in_doubt(link, &key, binding) || !hub_grants(link, role, body, binding).await? {
             let is_beside = key.namespace == role.namespace;
             return Ok(Some(if is_beside { key.to_string() } else { format!("{key} in namespace {}", key.namespace) }));
+        }
+        if let Some(part) = first_wider(link, &parts, binding).await? {
+            return Ok(Some(part));
         }
     }
     Ok(None)

@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-use super::Task;
 use super::leave::{delete_version, patch};
+use super::{Task, is_rejected};
 use crate::client::{Error, items, text};
 use crate::propagate::inputs::claims::{self, CLAIMS};
 use crate::propagate::inputs::deletion::{Options, Propagation};
@@ -19,7 +19,12 @@ pub(super) async fn delete(link: &Link, task: &Task, copy: &Observed) -> Result<
     if !copy.marks.is_guarded {
         let Some(mut finalizers) = other_finalizers(link, task).await? else { return Ok(()) };
         finalizers.push(json!(CLAIMS_FINALIZER));
-        version = text(&set_finalizers(link, task, &version, &finalizers).await?, "/metadata/resourceVersion").into();
+        match set_finalizers(link, task, &version, &finalizers).await {
+            Ok(guarded) => version = text(&guarded, "/metadata/resourceVersion").into(),
+            // The operator's webhook may have left with the same move, and must not keep the copy for good.
+            Err(error) if is_rejected(&error) => {}
+            Err(error) => return Err(error),
+        }
     }
     delete_version(link, task, (&copy.uid, &version), Options::default()).await.map(drop)
 }

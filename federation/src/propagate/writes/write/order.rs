@@ -1,8 +1,11 @@
 //! Holds back a write until the member has what must come before it.
 
+use std::sync::Arc;
+
 use super::Task;
 use crate::client::{Error, Resource, items};
 use crate::placement::behaviour::is_token_secret;
+use crate::propagate::decisions::rbac;
 use crate::propagate::decisions::render::Target;
 use crate::propagate::inputs::kinds::{self, ObjectKey, of_kind, within};
 use crate::propagate::inputs::webhook;
@@ -76,7 +79,9 @@ fn awaited_copy(copies: &Copies, target: &Target, is_new: bool) -> Option<String
                 }
                 Some(_) => false,
             };
-            is_served && is_due && !entry.is_on_standby() && entry.target().is_some() && entry.copy.is_none()
+            // A role or binding exists before its write is done.
+            let is_missing = |target: &Arc<Target>| entry.copy.is_none() || rbac::is_rbac(&target.template.body);
+            is_served && is_due && !entry.is_on_standby() && entry.target().is_some_and(is_missing)
         })
     };
     services.find(is_unwritten).map(|service| format!("waits for the copies in namespace {}", service.namespace))
