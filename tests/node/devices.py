@@ -61,11 +61,16 @@ def use_containerd_2() -> None:
 
 def install_sample(machine: Machine, **env: str) -> dict[str, str]:
     """Starts the node, and the plugin as a DaemonSet. Returns the node's flags."""
-    # The plugin has containers mount /tmp/Dev-N of the machine.
+    # The plugin has containers mount /tmp/Dev-N of the machine. The logs and our program may be under the /tmp that this hides.
     (WORK / "logs").mkdir()
     sh("mount", "--bind", machine.logs, WORK / "logs")
+    (WORK / "quorate").touch()
+    sh("mount", "--bind", machine.quorate, WORK / "quorate")
     sh("mount", "-t", "tmpfs", "tmpfs", "/tmp")
-    machine.logs, root = WORK / "logs", WORK / "sample"
+    machine.logs = WORK / "logs"
+    machine.quorate = str(WORK / "quorate")
+
+    root = WORK / "sample"
     (root / "tmp").mkdir(parents=True)
     shutil.copy(os.environ["SAMPLE_DEVICE_PLUGIN"], root / "plugin")
     oci = Path(__file__).parents[2] / "images/oci.py"
