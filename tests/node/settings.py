@@ -18,6 +18,7 @@ from rig import ADDRESS, CONTAINERD, SOCKET, WORK, Rig, sh, until
 DATA = "/var/lib/node"
 DOMAIN = "corp.example"
 MIB = 1 << 20
+CILIUM_CGROUP = Path("/run/cilium/cgroupv2")
 SHOWN = Path("/run/quorate-containerd")
 NETWORK = {
     "cniVersion": "1.0.0",
@@ -240,6 +241,81 @@ def other_network(machine):
     sh(machine.quorate, "reset", "--yes", "--data-dir", DATA)
     assert not list(Path("/var/lib/cni/networks/pods").glob("10.*")), "the plugin has released the addresses"
     assert Path("/etc/cni/net.d/10-pods.conflist").exists() and Path("/opt/cni/bin/loopback").exists()
+
+
+def install_like_cilium() -> None:
+    """The steps of its agent's pod, with their privileges and mounts. Debian's `ptp` stands for its veth pairs."""
+    # Cilium mounts version 2 anew, which would also reset the options of this machine's mount.
+    unified = sh("findmnt", "--first-only", "--noheadings", "--types=cgroup2", "--output=TARGET").strip()
+    host_capabilities = {"capabilities": {"drop": ["ALL"], "add": ["SYS_ADMIN", "SYS_CHROOT", "SYS_PTRACE"]}}
+    steps = {
+        "config": ("probe connect 127.0.0.1:6444", {}, {}),
+        "mount-cgroup": (f"nsenter -m/proc-of-host/1/ns/mnt mount --bind {unified} {CILIUM_CGROUP}", host_capabilities, {"proc-of-host": "None"}),
+        "mount-bpf-fs": ("mount -t bpf bpf /bpf", {"privileged": True}, {"bpf": "Bidirectional"}),
+        "install-cni": ("cp /source/{ptp,host-local,portmap,loopback} /plugins", {}, {"source": "None", "plugins": "None"}),
+        "agent": (
+            "grep ' /bpf bpf ' /proc/mounts; grep ' /cgroup cgroup2 ' /proc/mounts; "
+            'for list in /config/*.conflist; do mv "$list" "$list.cilium_bak"; done; '
+            f"echo '{json.dumps(NETWORK)}' >/config/05-cilium.conflist; exec sleep 1000",
+            {},
+            {"bpf": "HostToContainer", "cgroup": "None", "config": "None"},
+        ),
+    }
+    containers = [
+        {"name": name, "image": "busybox:1", "command": ["sh", "-ec", script], "securityContext": security,
+         "volumeMounts": [{"name": volume, "mountPath": f"/{volume}", "mountPropagation": mode} for volume, mode in mounts.items()]}
+        for name, (script, security, mounts) in steps.items()
+    ]
+
+    places = {"proc-of-host": "/proc", "bpf": "/sys/fs/bpf", "cgroup": str(CILIUM_CGROUP), "source": "/usr/lib/cni",
+              "plugins": "/opt/cni/bin", "config": "/etc/cni/net.d"}
+    volumes = [{"name": name, "hostPath": {"path": path, "type": "DirectoryOrCreate"}} for name, path in places.items()]
+    apply("Pod", "cilium", spec={"initContainers": containers[:-1], "containers": containers[-1:], "volumes": volumes,
+                                 "hostNetwork": True, "tolerations": [{"operator": "Exists"}], "terminationGracePeriodSeconds": 0})
+
+
+def replace_taints(old: list[dict[str, str]] | None, new: list[dict[str, str]] | None) -> None:
+    """As Cilium's operator does it, which has null for a Node without taints."""
+    patch = [{"op": "test", "path": "/spec/taints", "value": old}, {"op": "replace", "path": "/spec/taints", "value": new}]
+    until(f"the taints change from {old} to {new}", lambda: succeeds("kubectl", "patch", "node/one", "--type=json", "-p", json.dumps(patch)), 0.5)
+
+
+def like_cilium(machine: Machine) -> None:
+    """What Cilium does to a node besides its BPF programs. kube-proxy stands for those, and also refuses a Service without endpoints."""
+    # As under systemd.
+    sh("mount", "--make-rshared", "/")
+    Path("/etc/cni/net.d").mkdir(parents=True, exist_ok=True)
+    Path("/etc/cni/net.d/01-former.conflist").write_text("{")
+    without = "pod-network,proxy,network-policy"
+    machine.node(without=without)
+    await_ready_message("01-former.conflist cannot be used")
+
+    install_like_cilium()
+    await_ready_message("posting ready status")
+    assert sh("findmnt", "--noheadings", "--output=FSTYPE", "/sys/fs/bpf").split()[-1] == "bpf"
+
+    not_ready = [{"key": "node.cilium.io/agent-not-ready", "effect": "NoSchedule"}]
+    replace_taints(None, not_ready)
+    pod("early")
+    await_event("pod/early", "untolerated taint")
+    replace_taints(not_ready, None)
+    is_up = {"type": "NetworkUnavailable", "status": "False", "reason": "CiliumIsUp"}
+    sh("kubectl", "patch", "node/one", "--subresource=status", "-p", json.dumps({"status": {"conditions": [is_up]}}))
+    await_running("early")
+
+    machine.kube_proxy()
+    web_and_client()
+    await_services()
+
+    # The agent starts beside the second mount of the cgroups, and must not depend on it.
+    machine.node(without=without)
+    await_services()
+    sh("kubectl", "delete", "pod/cilium")
+    sh("umount", CILIUM_CGROUP)
+    pod("later")
+    await_field("pod/later", ".status.podIP", "10.244.200.")
+    assert list(CILIUM_CGROUP.iterdir()) == []
+    assert field("node/one", '.status.conditions[?(@.type=="NetworkUnavailable")].reason') == "CiliumIsUp"
 
 
 def other_pod_network_alone(machine):
@@ -489,7 +565,7 @@ def own_containerd_2(machine):
     assert not list(SHOWN.iterdir()) and not [path for path in mounts() if path.startswith(DATA)]
 
 
-CASES = {case.__name__: case for case in (reserved, runtime_handlers, cluster_domain, other_network, other_pod_network_alone,
+CASES = {case.__name__: case for case in (reserved, runtime_handlers, cluster_domain, other_network, like_cilium, other_pod_network_alone,
                                           other_proxy_or_no_policy, credential_providers, containerd_1, containerd_2, own_containerd_2,
                                           refusals, strict_umask, mirror_login, mirror_login_containerd_2, native_containerd_2)}
 

@@ -31,6 +31,7 @@ pub(crate) use usage::Gauge;
 
 /// Name of the cgroup above all pods of the node.
 const PODS: &str = "kubepods";
+const STANDARD_MOUNT: &str = "/sys/fs/cgroup";
 /// Tries to remove a cgroup whose last process is just ending.
 const REMOVE_TRIES: u32 = 20;
 const REMOVE_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
@@ -71,7 +72,7 @@ impl Cgroups {
         let table = blocking(mountinfo::read).await;
         let table = table.map_err(|source| CgroupError { path: format!("mounts in {}", mountinfo::PATH), source })?;
         let root = Path::new("/").join(root.trim_start_matches('/')).join(PODS);
-        let hierarchies: Vec<Hierarchy> = table.into_iter().filter_map(hierarchy).collect();
+        let hierarchies = hierarchies(table);
         let ends_whole = match &hierarchies[..] {
             [only] if only.is_v2 => {
                 let counted = tokio::fs::read_to_string(only.mount.join("cgroup.controllers")).await;
@@ -250,6 +251,14 @@ fn remove_tree(directory: &Path) -> std::io::Result<()> {
     }
 }
 
+/// The hierarchies that the runtime uses. Cilium mounts version 2 once more for its BPF programs, even on a
+/// machine that otherwise has only version 1, so other places count only if the standard one has nothing.
+fn hierarchies(table: Vec<Mount>) -> Vec<Hierarchy> {
+    let all = table.into_iter().filter_map(hierarchy);
+    let (standard, elsewhere): (Vec<_>, Vec<_>) = all.partition(|found| found.mount.starts_with(STANDARD_MOUNT));
+    if standard.is_empty() { elsewhere } else { standard }
+}
+
 /// One line of the mount table, if it is a cgroup file system.
 fn hierarchy(Mount { point: mount, fs_type, fs_options, .. }: Mount) -> Option<Hierarchy> {
     match fs_type.as_str() {
@@ -423,6 +432,23 @@ mod tests {
         );
         assert!(hierarchy(v2).unwrap().is_v2);
         assert_eq!(hierarchy(named).unwrap().controllers, Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_network_plugins_mount_is_no_further_hierarchy() {
+        let v1 = "30 25 0:26 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu";
+        let v2 = "31 25 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw";
+        let cilium = "90 28 0:27 / /run/cilium/cgroupv2 rw - cgroup2 none rw";
+
+        for (table, expected) in [
+            (vec![cilium, v2], "/sys/fs/cgroup"),
+            (vec![v1, cilium], "/sys/fs/cgroup/cpu"),
+            (vec![cilium], "/run/cilium/cgroupv2"),
+        ] {
+            let found = hierarchies(mountinfo::parse(table.join("\n").as_bytes()));
+            let mounts: Vec<&Path> = found.iter().map(|own| own.mount.as_path()).collect();
+            assert_eq!(mounts, [Path::new(expected)]);
+        }
     }
 
     /// As version 2 lays it out, which is what today's distributions mount.
