@@ -248,18 +248,19 @@ def install_like_cilium() -> None:
     # Cilium mounts version 2 anew, which would also reset the options of this machine's mount.
     unified = sh("findmnt", "--first-only", "--noheadings", "--types=cgroup2", "--output=TARGET").strip()
     host_capabilities = {"capabilities": {"drop": ["ALL"], "add": ["SYS_ADMIN", "SYS_CHROOT", "SYS_PTRACE"]}}
+    agent = f"""
+        grep ' /bpf bpf ' /proc/mounts
+        grep ' /cgroup cgroup2 ' /proc/mounts
+        for list in /config/*.conflist; do mv "$list" "$list.cilium_bak"; done
+        echo '{json.dumps(NETWORK)}' >/config/05-cilium.conflist
+        exec sleep 1000
+    """
     steps = {
         "config": ("probe connect 127.0.0.1:6444", {}, {}),
         "mount-cgroup": (f"nsenter -m/proc-of-host/1/ns/mnt mount --bind {unified} {CILIUM_CGROUP}", host_capabilities, {"proc-of-host": "None"}),
         "mount-bpf-fs": ("mount -t bpf bpf /bpf", {"privileged": True}, {"bpf": "Bidirectional"}),
         "install-cni": ("cp /source/{ptp,host-local,portmap,loopback} /plugins", {}, {"source": "None", "plugins": "None"}),
-        "agent": (
-            "grep ' /bpf bpf ' /proc/mounts; grep ' /cgroup cgroup2 ' /proc/mounts; "
-            'for list in /config/*.conflist; do mv "$list" "$list.cilium_bak"; done; '
-            f"echo '{json.dumps(NETWORK)}' >/config/05-cilium.conflist; exec sleep 1000",
-            {},
-            {"bpf": "HostToContainer", "cgroup": "None", "config": "None"},
-        ),
+        "agent": (agent, {}, {"bpf": "HostToContainer", "cgroup": "None", "config": "None"}),
     }
     containers = [
         {"name": name, "image": "busybox:1", "command": ["sh", "-ec", script], "securityContext": security,
