@@ -167,10 +167,11 @@ class Move:
 
 def main(quorate: str, programs: Path, cloud_programs: Path) -> None:
     os.environ["PATH"] = f"{programs}/env/bin:{os.environ['PATH']}"
-    prepare, prepare_members, switch, convert, clean_up = steps()
+    prepare, prepare_members, (*switch, catch_up), convert, clean_up = steps()
     machines = build(quorate, programs, cloud_programs)
     one, two, three, worker = machines
     assert disk()["Staged"] == worker.name
+    assert kubectl("-n", "kube-system", "get", "pods", "-l", "k8s-app=kube-dns", "-o", "jsonpath={..nodeName}").split() == [one.name] * 2
     identities = [identity(it) for it in machines]
 
     move = Move(machines)
@@ -178,6 +179,7 @@ def main(quorate: str, programs: Path, cloud_programs: Path) -> None:
         move.follow(block)
     move.prepare_members(*prepare_members)
     move.switch_control_plane(*switch)
+    move.follow(catch_up)
 
     # So the disk goes from a kubelet to a Quorate node, while other machines still have kubelets.
     for machine in (one, worker, two, three):

@@ -150,14 +150,19 @@ def build(quorate: str, programs: Path, cloud_programs: Path) -> list[Server]:
     simplify_corefile()
     for machine in machines[1:]:
         join(machine, machines[0])
+
+    # Both CoreDNS pods start on the first machine, so the first drain after the API's outage needs current rules from every kube-proxy.
+    others = [machine.name for machine in machines[1:]]
+    kubectl("cordon", *others)
     install_network(machines)
     start_cloud(cloud_programs)
+    eventually("CoreDNS is ready", lambda: kubectl("-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=20s"))
+    kubectl("uncordon", *others)
 
     for name in (machine.name for machine in machines):
         eventually(f"{name} is Ready", lambda name=name: condition(f"node/{name}", "Ready")["status"] == "True" and not get(f"node/{name}")["spec"].get("taints"))
     # Every machine runs the application, so every one takes its traffic.
     kubectl("label", "nodes", "--all", f"{EXCLUDED}-")
-    eventually("CoreDNS is ready", lambda: kubectl("-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=20s"))
 
     kubectl("create", "-f", "-", stdin=(FILES / "workloads.yaml").read_text().replace("path: CLOUD", f"path: {CLOUD.resolve()}"))
     await_workloads()

@@ -68,7 +68,7 @@ data:
   # Needs the cluster's DNS and a Service, but not the database.
   page: |
     #!/bin/sh
-    text=$(wget -qO- http://web/text) || text=failed
+    text=$(wget -qO- http://web/text 2>&1) || text="$(hostname): $text"
     printf 'Content-Type: text/plain\r\n\r\n%s' "$text"
   write: |
     #!/bin/sh
