@@ -101,8 +101,6 @@ struct Unit {
     /// As stored. Nothing acts on a decision before it is.
     decision: Option<Record>,
     generation: i64,
-    /// The generation that this leader has inherited, if it [`unseen::is_steady`].
-    steady_generation: Option<i64>,
     state: UnitState,
     /// The next decision is on its way to the hub. This can be so in any state, since a write of the status runs beside it.
     writing: bool,
@@ -206,7 +204,6 @@ async fn load_units(rest: &Client, members: &Registry) -> Result<(Units, BTreeSe
             staging,
             name: decision::name(&policy, &stored.namespace).into(),
             generation: meta.generation,
-            steady_generation: unseen::is_steady(&object, rest.env().clock.wall()).then_some(meta.generation),
             moving: stored.moving.then(|| members.now()),
             decision: Some(stored),
             report: object::status(&object).unwrap_or_default(),

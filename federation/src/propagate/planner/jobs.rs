@@ -118,8 +118,11 @@ impl Inputs {
         // The old copy gets no updates, so only its removal suspends it.
         let waits =
             target.template.body["spec"]["suspend"] != true && !quorate_env::bugs::happens("job-starts-beside-old");
-        let is_unseen = old.is_empty() && self.may_land_late(key, unit);
-        target.adaptation.has_old_copy = waits && (is_unseen || old.iter().any(|(name, it)| !is_given_up(name, it)));
+        let is_awaited = |name: &str| name != home && !old.iter().any(|(own, it)| *own == name && is_given_up(own, it));
+        let is_unseen = self.index.unseen.cluster_of(key).is_some_and(is_awaited);
+        target.adaptation.runs_once = true;
+        target.adaptation.awaits_creation = waits && is_unseen;
+        target.adaptation.has_old_copy = waits && old.iter().any(|(name, it)| !is_given_up(name, it));
 
         let new = self.peers.get(home).filter(|peer| peer.runs(&target.template));
         // A duplicate does work of its own, which the copy in the remaining cluster does not replace.

@@ -23,7 +23,7 @@ use crate::client::{Error, Request, text};
 use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::kinds::{Kind, ObjectKey, is_indivisible, within};
 use crate::propagate::inputs::marks::{self, Origin};
-use crate::propagate::inputs::template::remove;
+use crate::propagate::inputs::template::{SENT_TO, Template, remove};
 use crate::propagate::link::{Entry, HANDOVER_MANAGER, Link, ON_STANDBY, Observed, Step, Surplus, Want, digest};
 use crate::propagate::status::report::{DRIFTED, State};
 use crate::propagate::{FIELD_MANAGER, Hub};
@@ -98,6 +98,11 @@ impl Task {
     /// Whether an earlier write, which may no longer be wanted, can still change the copy.
     fn is_in_doubt(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| self.unanswered.as_ref() == Some(&copy.resource_version))
+    }
+
+    /// Whether the write would start a workload, as opposed to update one that runs.
+    fn would_start(&self) -> bool {
+        self.copy.as_ref().is_none_or(|copy| copy.marks.was_stopped || copy.marks.is_idle)
     }
 
     fn is_adopted(&self) -> bool {
@@ -241,7 +246,9 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
         (Some(copy), target)
             if copy.marks.is_guarded && (copy.terminating || task.want != Want::Leave(Step::Remove)) =>
         {
-            Box::pin(guard::lift(link, task, &copy)).await?;
+            if let Err(error) = Box::pin(guard::lift(link, task, &copy)).await {
+                return refusal(error, guard::NEXT_STEP);
+            }
             let state = if target.is_some() { State::Pending } else { State::DeletionPending };
             Ok(Done::Unsettled(state, String::new()))
         }
@@ -265,9 +272,11 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
     }
 }
 
-/// Whether the member's admission has not accepted a write, as opposed to a conflict or an outage.
-fn is_rejected(error: &Error) -> bool {
-    matches!(error.code(), Some(400 | 403 | 422)) || error.message().contains("failed calling webhook")
+/// Adds the next step to a refusal by the member's admission. A conflict or an outage needs none.
+fn refusal(error: Error, step: &str) -> Result<Done, Error> {
+    let is_rejected =
+        matches!(error.code(), Some(400 | 403 | 422)) || error.message().contains("failed calling webhook");
+    if is_rejected { Ok(Done::Unsettled(State::Failed, format!("{error}; {step}"))) } else { Err(error) }
 }
 
 fn held(state: State) -> Done {
@@ -359,14 +368,9 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     if let Some(message) = Box::pin(order::awaited(link, task, target)).await? {
         return Ok(Done::Unsettled(State::Pending, message));
     }
-    if target.adaptation.has_unfenced_copy {
-        let message = "gets a Lease once its copy from before at-most-one is gone from the other cluster";
-        return Ok(Done::Unsettled(State::Pending, message.to_owned()));
-    }
     // A suspended copy would not do: when it is resumed, it repeats the last Job that the old copy has started.
-    if target.adaptation.has_old_copy && copy.is_none_or(|copy| copy.marks.was_stopped || copy.marks.is_idle) {
-        let request = Request::apply(path, FIELD_MANAGER, &body).query("fieldValidation", "Strict");
-        link.rest.request(&request.query("dryRun", "All")).await?;
+    if target.adaptation.has_old_copy && task.would_start() {
+        validate(link, path, &body).await?;
         return Ok(Done::Unsettled(State::Pending, ON_STANDBY.to_owned()));
     }
 
@@ -384,7 +388,11 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         return Ok(Done::Unsettled(State::Pending, message));
     }
 
-    Box::pin(grants::create_inert(link, task, target, &body, path)).await?;
+    if let Err(error) = Box::pin(grants::create_inert(link, task, target, &body, path)).await {
+        // What is wrong with the whole object matters more.
+        validate(link, path, &body).await?;
+        return refusal(error, "the hub creates it empty before it grants anything, so let the member accept that");
+    }
     let _role_lock = match Box::pin(grants::clear(link, task, &body)).await? {
         Clearance::Write(guard) => guard,
         Clearance::Wait { message, subjects } => {
@@ -398,6 +406,11 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         }
     };
     Ok(Done::Written(hash, Box::pin(send(link, task, target, body, released, path)).await?))
+}
+
+async fn validate(link: &Link, path: &str, body: &Value) -> Result<(), Error> {
+    let request = Request::apply(path, FIELD_MANAGER, body).query("fieldValidation", "Strict");
+    link.rest.request(&request.query("dryRun", "All")).await.map(drop)
 }
 
 /// `released` is the pointer of the replicas, if they are left to an autoscaler.
@@ -419,6 +432,9 @@ async fn send(
         Box::pin(takeover::free_removed_fields(link, task, &mut body, path)).await?;
     } else {
         body["metadata"]["resourceVersion"] = json!(ONLY_CREATE);
+        if target.adaptation.runs_once {
+            announce(link, &target.template).await?;
+        }
     }
     if task.is_in_doubt() && copy.is_some_and(|it| it.marks.seen_revision >= link.hub.latest.load(Ordering::Relaxed)) {
         // A new revision in the annotations makes this write a change, which fails the earlier one's precondition.
@@ -434,12 +450,19 @@ async fn send(
     let request = |body: &Value| Request::apply(path, FIELD_MANAGER, body).query("fieldValidation", "Strict");
     let result = task.send(link, link.rest.request(&request(&body))).await;
 
-    if let Some(refusal) = result.as_ref().err().filter(|error| error.code() == Some(422))
-        && Box::pin(takeover::free_additions(link, task, &mut body, path, refusal)).await?
+    if let Some(invalid) = result.as_ref().err().filter(|error| error.code() == Some(422))
+        && Box::pin(takeover::free_additions(link, task, &mut body, path, invalid)).await?
     {
         return task.send(link, link.rest.request(&request(&body))).await;
     }
     result
+}
+
+/// Tells the next leader where a creation may land.
+async fn announce(link: &Link, template: &Template) -> Result<(), Error> {
+    let path = format!("{}?fieldManager={FIELD_MANAGER}", template.kind.path(&template.key));
+    let patch = json!({"metadata": {"uid": template.uid, "annotations": {SENT_TO: link.name}}});
+    link.hub.rest.patch(&path, &patch).await.map(drop)
 }
 
 /// The pointer of the replicas, if an autoscaler in the member sets them. A HorizontalPodAutoscaler does not scale up

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::propagate::inputs::restore::LATE_WRITES;
+use crate::propagate::inputs::template::SENT_TO;
 use crate::propagate::writes::write::RETRY_MAX;
 
 #[tokio::test(start_paused = true)]
@@ -176,20 +177,95 @@ async fn a_new_leader_starts_a_job_elsewhere_only_when_its_predecessors_creation
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_starts_a_job_at_once_under_a_decision_that_has_long_been_the_same() {
-    for (cluster, expected) in [("eu", [Some(1), None]), ("us", [None; 2])] {
+async fn a_new_leader_starts_a_job_at_once_unless_it_was_sent_to_another_cluster() {
+    for (was_sent, cluster, expected) in [(false, "us", [None, Some(1)]), (true, "eu", [Some(1), None])] {
         let mut lab = Lab::new();
         lab.place("shop", only("eu")).await;
-        lab.depose();
-        let (_, decision) = lab.hub.history().into_iter().find(|(plural, _)| plural == "placementdecisions").unwrap();
-        let old = json!({"metadata": {"managedFields": [{"time": "2020-01-01T00:00:00Z"}]}});
-        lab.hub.patch("placementdecisions", "", decision["metadata"]["name"].as_str().unwrap(), &old);
-
+        lab.eu.delay_writes();
         create(&lab.hub, "Job", "once", json!({}));
+        if was_sent {
+            lab.settle().await;
+        }
+        lab.depose();
+
+        let _lost = lab.eu.resume_writes();
+        lab.hub.patch("placements", "shop", "shop", &json!({ "spec": only(cluster) }));
         lab.eu.refuse_writes((cluster == "us").then_some("jobs"));
-        lab.place("shop", only(cluster)).await;
+        lab.settle().await;
         assert_eq!(lab.copies("jobs", "once"), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_a_former_leader_has_created_twice_moves_only_when_neither_creation_can_land() {
+    let mut lab = Lab::new();
+    lab.place("shop", only("eu")).await;
+    lab.eu.delay_writes();
+    create(&lab.hub, "Job", "once", json!({}));
+    lab.settle().await;
+    let _delayed = lab.eu.resume_writes();
+    lab.settle().await;
+    assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
+    assert_eq!(lab.eu.get("jobs", "shop", "once").unwrap()["metadata"]["annotations"][SENT_TO], Value::Null);
+
+    lab.depose();
+    lab.place("shop", only("us")).await;
+    assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("jobs", "once"), [None, Some(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_creates_no_job_while_it_cannot_prove_its_term_or_note_the_cluster() {
+    for refused in ["configmaps", "jobs"] {
+        let mut lab = Lab::new();
+        lab.place("shop", only("eu")).await;
+        lab.hub.refuse_writes(Some(refused));
+        create(&lab.hub, "Job", "once", json!({}));
+        lab.settle().await;
+        assert_eq!(lab.copies("jobs", "once"), [None; 2], "{refused}");
+
+        lab.hub.refuse_writes(None);
+        lab.settle().await;
+        assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_binding_is_not_created_whole_where_the_empty_one_is_refused() {
+    let mut lab = Lab::new();
+    lab.eu.refuse_bodies(Some(|body| body["kind"] == "RoleBinding" && body["subjects"].is_null()));
+    let binding = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
+        "roleRef": {"kind": "ClusterRole", "name": "view"}, "subjects": [{"kind": "User", "name": "bob"}],
+    });
+    lab.hub.patch("rolebindings", "shop", "bob", &binding);
+    lab.place("shop", only("eu")).await;
+    assert_eq!(lab.copies("rolebindings", "bob"), [None; 2]);
+    let summary = lab.summary("eu");
+    assert!(summary.starts_with("Failed") && summary.contains("creates it empty"), "{summary}");
+
+    lab.eu.refuse_bodies(None);
+    lab.settle().await;
+    assert_eq!(lab.eu.get("rolebindings", "shop", "bob").unwrap()["subjects"], binding["subjects"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_custom_resource_is_not_deleted_where_its_finalizer_is_refused() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.place("shop", only("eu")).await;
+    lab.place("shop", only("us")).await;
+    lab.eu.refuse_bodies(Some(|body| body["metadata"]["finalizers"].is_array()));
+    make_ready(&lab.us, "databases", "orders");
+    lab.settle().await;
+    assert_eq!(lab.copies("databases", "orders"), [Some(1); 2]);
+    let summary = lab.summary("eu");
+    assert!(summary.contains("under a finalizer"), "{summary}");
+
+    lab.eu.refuse_bodies(None);
+    lab.settle().await;
+    assert_eq!(lab.copies("databases", "orders"), [None, Some(1)]);
 }
 
 #[tokio::test(start_paused = true)]

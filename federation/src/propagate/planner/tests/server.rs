@@ -29,6 +29,8 @@ struct State {
     delayed: Option<Vec<(http::request::Parts, Value)>>,
     /// The plural whose writes are answered with 403.
     refused: Option<&'static str>,
+    /// So are the writes whose body it matches.
+    policy: Option<fn(&Value) -> bool>,
 }
 
 #[derive(Clone, Default)]
@@ -76,6 +78,10 @@ impl Server {
 
     pub(super) fn refuse_writes(&self, plural: Option<&'static str>) {
         self.0.send_modify(|state| state.refused = plural);
+    }
+
+    pub(super) fn refuse_bodies(&self, policy: Option<fn(&Value) -> bool>) {
+        self.0.send_modify(|state| state.policy = policy);
     }
 
     pub(super) fn delay_writes(&self) {
@@ -137,7 +143,8 @@ impl Server {
             return (504, json!({}));
         }
         let (plural, namespace, name) = &parse(head.uri.path());
-        if head.method != Method::GET && self.0.borrow().refused == Some(plural.as_str()) {
+        let is_refused = |state: &State| state.refused == Some(plural) || state.policy.is_some_and(|it| it(&body));
+        if head.method != Method::GET && is_refused(&self.0.borrow()) {
             return (403, json!({}));
         }
         let old = self.get(plural, namespace, name);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
-use super::{Task, is_rejected};
+use super::Task;
 use crate::client::{Error, items, text};
 use crate::propagate::MANAGED_LABEL;
 use crate::propagate::decisions::rbac::{self, BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, ROLES};
@@ -44,11 +44,7 @@ pub(super) async fn create_inert(
     let Some(mut inert) = task.copy.is_none().then(|| rbac::without_rights(body)).flatten() else { return Ok(()) };
     render::seal(&mut inert);
 
-    let created = match super::send(link, task, target, inert, None, path).await {
-        // A policy of the member may accept only the whole object.
-        Err(error) if is_rejected(&error) => return Ok(()),
-        result => result?,
-    };
+    let created = super::send(link, task, target, inert, None, path).await?;
     link.observe(&task.kind, created.clone(), true, false);
     task.copy = Some(Arc::new(Observed::new(&task.kind, created)?.0));
     Ok(())

@@ -5,13 +5,16 @@
 
 use serde_json::{Value, json};
 
+use super::Task;
 use super::leave::{delete_version, patch};
-use super::{Task, is_rejected};
 use crate::client::{Error, items, text};
 use crate::propagate::inputs::claims::{self, CLAIMS};
 use crate::propagate::inputs::deletion::{Options, Propagation};
 use crate::propagate::inputs::marks::CLAIMS_FINALIZER;
 use crate::propagate::link::{Link, Observed};
+
+pub(super) const NEXT_STEP: &str =
+    "the hub deletes it under a finalizer, so let the member accept that change, or delete the copy there";
 
 /// The watch then shows the terminating copy, and its next task calls [`lift`].
 pub(super) async fn delete(link: &Link, task: &Task, copy: &Observed) -> Result<(), Error> {
@@ -19,12 +22,8 @@ pub(super) async fn delete(link: &Link, task: &Task, copy: &Observed) -> Result<
     if !copy.marks.is_guarded {
         let Some(mut finalizers) = other_finalizers(link, task).await? else { return Ok(()) };
         finalizers.push(json!(CLAIMS_FINALIZER));
-        match set_finalizers(link, task, &version, &finalizers).await {
-            Ok(guarded) => version = text(&guarded, "/metadata/resourceVersion").into(),
-            // The operator's webhook may have left with the same move, and must not keep the copy for good.
-            Err(error) if is_rejected(&error) => {}
-            Err(error) => return Err(error),
-        }
+        let guarded = set_finalizers(link, task, &version, &finalizers).await?;
+        version = text(&guarded, "/metadata/resourceVersion").into();
     }
     delete_version(link, task, (&copy.uid, &version), Options::default()).await.map(drop)
 }

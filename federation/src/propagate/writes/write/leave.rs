@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Done, Task, guard, held, paused};
+use super::{Done, Task, guard, held, paused, refusal};
 use crate::client::{Error, Request, items, text};
 use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::deletion::{Options, Propagation};
@@ -42,7 +42,11 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
             let options = Options { propagation_policy: Propagation::Foreground, ..Options::default() };
             delete(link, task, copy, options).await?;
         }
-        Step::Remove if task.kind.definition.is_some() => Box::pin(guard::delete(link, task, copy)).await?,
+        Step::Remove if task.kind.definition.is_some() => {
+            if let Err(error) = Box::pin(guard::delete(link, task, copy)).await {
+                return refusal(error, guard::NEXT_STEP);
+            }
+        }
         Step::Remove => delete(link, task, copy, Options::default()).await?,
         Step::Delete(_) if &*task.kind.id == kinds::DEFINITION && Box::pin(has_own_objects(link, task)).await? => {
             return release(link, task, copy).await.map(|()| Done::Absent);
