@@ -79,7 +79,7 @@ fn counted(rollout: &Rollout<'_>) -> DeploymentStatus {
         ready_replicas: sum(|status| status.ready_replicas),
         available_replicas: available,
         unavailable_replicas: bounds::size(rollout.asked() - i64::from(available)),
-        terminating_replicas: Some(terminating).filter(|n| *n > 0 || deployment.status.terminating_replicas.is_some()),
+        terminating_replicas: Some(terminating),
         collision_count: deployment.status.collision_count,
         conditions,
     }

@@ -23,8 +23,7 @@ pub(super) fn status(observed: &Observed, pods: &[Arc<Pod>], terminating: usize,
         fully_labeled_replicas: count(&|pod| has_all(pod.labels(), &template_labels)),
         ready_replicas: count(&|pod| pod.is_ready()),
         available_replicas: count(&|pod| pod.availability(owner.min_ready_seconds, now).is_ok()),
-        // An absent number and 0 say the same.
-        terminating_replicas: terminating.filter(|n| *n > 0 || owner.status.terminating_replicas.is_some()),
+        terminating_replicas: terminating,
         observed_generation: owner.generation(),
         conditions: conditions(observed, pods, now),
     }
