@@ -3,7 +3,7 @@
 import { h } from './dom.js';
 import { count, natural, plural, severity, share } from './format.js';
 import { derived, get, keyOf, rows } from './store.js';
-import { badge, card, empty, facts, link, meter, muted, reference, watchNotice } from './widgets.js';
+import { badge, card, empty, facts, keepsScroll, link, meter, muted, reference, watchNotice } from './widgets.js';
 
 /** Of placements and of services; those with a problem come first. */
 const ROWS_SHOWN = 200;
@@ -13,14 +13,17 @@ const worstFirst = (one, other) => severity(one.status) - severity(other.status)
 const members = derived(['Cluster'], () => rows('Cluster').sort(byName));
 const sum = (items, field) => items.reduce((total, item) => total + (item[field] ?? 0), 0);
 
-export const requested = ({ allocatable, free }, resource) => share(allocatable[resource] - free[resource], allocatable[resource]);
+const requested = ({ allocatable, free }, resource) => share(allocatable[resource] - free[resource], allocatable[resource]);
+
+/** The hub keeps the last figures of a cluster that it has lost. */
+export const load = (row) => (row.ready ? [['CPU requested', meter(requested(row, 'cpu'))], ['Memory requested', meter(requested(row, 'memory'))]] : []);
 
 export function clusters() {
   const cluster = (row) =>
     h('section.card.cluster', { class: !row.ready && 'down', 'data-cluster': row.name },
       h('header', h('h2', muted('Cluster '), link(row)), badge(row.status)),
       h('p.message', { title: row.message }, row.message || [row.region, row.mode, `${count(row.readyNodes)} of ${plural(row.nodes, 'node')} ready`].filter(Boolean).join(' · ')),
-      facts([['CPU requested', meter(requested(row, 'cpu'))], ['Memory requested', meter(requested(row, 'memory'))]]));
+      facts(load(row)));
   const nothing = watchNotice('Cluster') ?? empty('No member clusters. Add one with `quorate federation join`.');
   return members().length > 0 ? h('.zones', members().map(cluster)) : h('.card', nothing);
 }
@@ -79,7 +82,9 @@ function routesFrom([from, own]) {
     // An endpoint is in one slice for each set of ports, so it is counted for the port that uses it most.
     const byPorts = [...Map.groupBy(slices, (slice) => slice.ports.join()).values()];
     const [inUse, endpoints] = ['inUse', 'endpoints'].map((field) => Math.max(...byPorts.map((alike) => sum(alike, field))));
-    return h('span.chip', { class: inUse > 0 ? 'used' : 'unused' }, h('strong', to), inUse > 0 ? plural(inUse, 'endpoint') : `${count(endpoints)} unused`);
+    // Any node port leads to all pods behind it.
+    const { pods } = slices[0];
+    return h('span.chip', { class: inUse > 0 ? 'used' : 'unused' }, h('strong', to), inUse > 0 ? plural(pods ?? inUse, 'endpoint') : `${count(pods ?? endpoints)} unused`);
   };
   const targets = [...Map.groupBy(own, (route) => route.to)].sort(([one], [other]) => natural(one, other));
   const isKnown = get('Cluster', from)?.ready;
@@ -96,4 +101,4 @@ function serviceRoutes() {
   return card('Service routes', '', h('div', services().length > 0 && watchNotice('Route')), content);
 }
 
-export const federation = () => h('.page', { id: 'focus', tabindex: -1 }, clusters(), placements(), rollouts(), serviceRoutes());
+export const federation = () => h('.page', { id: 'focus', tabindex: -1, ...keepsScroll() }, clusters(), placements(), rollouts(), serviceRoutes());

@@ -19,8 +19,9 @@ export function bytes(amount) {
   return `${count(Math.round((amount / 1024 ** power) * 10) / 10)} ${units[power]}`;
 }
 
-export function age(timestamp) {
-  const seconds = Math.max(0, (Date.now() - Date.parse(timestamp)) / 1000);
+export const age = (timestamp) => duration(Math.max(0, (Date.now() - Date.parse(timestamp)) / 1000));
+
+export function duration(seconds) {
   if (Number.isNaN(seconds)) return '–';
   const [length, unit] = [[86400, 'd'], [3600, 'h'], [60, 'm']].find(([it]) => seconds >= 2 * it) ?? [1, 's'];
   return `${Math.floor(seconds / length)}${unit}`;

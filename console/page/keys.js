@@ -1,12 +1,12 @@
 // Keys that work everywhere, and the dialog that lists them. A table's own keys are in table.js.
 
 import { h } from './dom.js';
-import { go, href, route, viewHref } from './route.js';
+import { closeHref, go, route, tabHref } from './route.js';
 import { toggleTheme } from './theme.js';
 
 const KEYS = [
   ['1 – 7', 'Switch view'],
-  ['/', 'Filter the list'],
+  ['/', 'Filter the list by words, by a label such as team=shop, or by namespace:, node:, zone: or owner:'],
   ['↑ ↓ or k j', 'Move in the list; also Page Up, Page Down, Home and End'],
   ['Enter', 'Open the row'],
   ['Esc', 'Close the panel, or leave the filter'],
@@ -30,9 +30,9 @@ export function listen(views) {
     const isTyping = event.target.matches('input, select');
     const view = /^[1-9]$/.test(event.key) && views()[event.key - 1];
     if (event.key === 'Escape' && event.target.id === 'filter') element('focus').focus();
-    else if (event.key === 'Escape' && route().open) go(href({ open: '' }));
+    else if (event.key === 'Escape' && route().open) go(closeHref());
     else if (isTyping) return;
-    else if (view) go(viewHref(view));
+    else if (view) go(tabHref(view));
     else if (event.key === '/') element('filter')?.focus();
     else if (event.key === 't') toggleTheme();
     else if (event.key === '?') showHelp();

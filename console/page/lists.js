@@ -2,8 +2,7 @@
 
 import { h } from './dom.js';
 import { age, bytes, cores, count, severity, share } from './format.js';
-import { openHref } from './route.js';
-import { WORKLOADS, events, get, keyOf, nodes, rows, workloads } from './store.js';
+import { WORKLOADS, events, nodes, rows, workloads } from './store.js';
 import { table } from './table.js';
 import { badge, meter, muted } from './widgets.js';
 
@@ -12,9 +11,8 @@ const quiet = (title, width, value) => ({ title, width, value, cell: (row) => mu
 const since = (field) => ({ title: 'Age', width: '64px', value: (row) => -Date.parse(row[field]), cell: (row) => muted(age(row[field])) });
 const state = (title, width, field) => ({ ...plain(title, width, field), rank: (row) => severity(row[field]), cell: (row) => badge(row[field]) });
 
-const NAME = { ...plain('Name', 'minmax(150px, 3fr)', 'name'), cell: ({ name }) => h('strong', { title: name }, name) };
-/** The pods of a workload differ only at the end of their names. */
-const POD_NAME = { ...NAME, cell: ({ name }) => h('strong.keep-end', { title: name }, h('bdi', name)) };
+/** Two lines hold the longest name of a pod, which differs from its siblings' only at the end. */
+const NAME = { ...plain('Name', 'minmax(280px, 3fr)', 'name'), cell: ({ name }) => h('strong.name', { title: name }, name) };
 const NAMESPACE = quiet('Namespace', 'minmax(96px, 1.3fr)', (row) => row.namespace);
 const STATUS = state('Status', 'minmax(120px, 1.7fr)', 'status');
 
@@ -26,7 +24,7 @@ function load(title, resource, label) {
 export const replicas = ({ ready, desired, schedule }) => schedule ?? `${count(ready)}/${count(desired)}`;
 
 export const nodesView = table({
-  noun: 'nodes', tables: ['Node', 'Pod'], rows: nodes, sortBy: 'Status', target: openHref,
+  noun: 'nodes', tables: ['Node', 'Pod'], rows: nodes, sortBy: 'Status',
   columns: [
     NAME, STATUS, quiet('Zone', '1.3fr', (node) => node.zone),
     load('CPU req.', 'cpu'), load('Memory req.', 'memory'), load('Pods', 'pods', (node) => count(node.load.pods)),
@@ -35,7 +33,7 @@ export const nodesView = table({
 });
 
 export const workloadsView = table({
-  noun: 'workloads', tables: WORKLOADS, rows: workloads, sortBy: 'Status', target: openHref,
+  noun: 'workloads', tables: WORKLOADS, rows: workloads, sortBy: 'Status',
   columns: [
     NAME, STATUS, NAMESPACE, quiet('Kind', '108px', (row) => row.table),
     { title: 'Ready', width: 'minmax(72px, 1fr)', value: (row) => share(row.ready, row.desired), cell: replicas },
@@ -44,9 +42,9 @@ export const workloadsView = table({
 });
 
 export const podsView = table({
-  noun: 'pods', tables: ['Pod'], rows: () => rows('Pod'), sortBy: 'Status', target: openHref,
+  noun: 'pods', tables: ['Pod'], alsoReads: ['Job'], rows: () => rows('Pod'), sortBy: 'Status',
   columns: [
-    POD_NAME, STATUS, NAMESPACE, quiet('Node', 'minmax(110px, 1.5fr)', (pod) => pod.node), plain('Restarts', '90px', 'restarts'),
+    NAME, STATUS, NAMESPACE, quiet('Node', 'minmax(110px, 1.5fr)', (pod) => pod.node), plain('Restarts', '90px', 'restarts'),
     { ...plain('CPU req.', '96px', 'cpu'), cell: (pod) => (pod.cpu ? cores(pod.cpu) : muted('–')) },
     { ...plain('Memory req.', '120px', 'memory'), cell: (pod) => (pod.memory ? bytes(pod.memory) : muted('–')) },
     since('created'),
@@ -55,7 +53,6 @@ export const podsView = table({
 
 export const eventsView = table({
   noun: 'events', tables: ['Event'], rows: events, sortBy: 'Age',
-  target: (event) => get(event.kind, keyOf(event)) && openHref(get(event.kind, keyOf(event))),
   columns: [
     since('time'), state('Type', '110px', 'type'), plain('Reason', '1.5fr', 'reason'), quiet('Namespace', '1fr', (row) => row.namespace),
     { title: 'Object', width: '2.5fr', value: (event) => `${event.kind.toLowerCase()}/${event.name}` },
@@ -64,7 +61,7 @@ export const eventsView = table({
 });
 
 export const servicesView = table({
-  noun: 'services', tables: ['Service'], rows: () => rows('Service'), sortBy: 'Status', target: openHref,
+  noun: 'services', tables: ['Service'], rows: () => rows('Service'), sortBy: 'Status',
   columns: [
     NAME, STATUS, NAMESPACE, quiet('Type', '120px', (row) => row.type), plain('Cluster IP', '1.5fr', 'address'),
     plain('External', '1.5fr', 'external'), quiet('Ports', '2fr', (row) => row.ports), since('created'),
@@ -72,7 +69,7 @@ export const servicesView = table({
 });
 
 export const claimsView = table({
-  noun: 'claims', tables: ['PersistentVolumeClaim'], rows: () => rows('PersistentVolumeClaim'), sortBy: 'Status', target: openHref,
+  noun: 'claims', tables: ['PersistentVolumeClaim'], rows: () => rows('PersistentVolumeClaim'), sortBy: 'Status',
   columns: [
     NAME, STATUS, NAMESPACE, plain('Size', '80px', 'size'), quiet('Class', '1.3fr', (row) => row.class),
     quiet('Access', '1.5fr', (row) => row.modes), quiet('Volume', '3fr', (row) => row.volume),

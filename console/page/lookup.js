@@ -16,7 +16,7 @@ async function request(url, signal) {
   return response;
 }
 
-/** Holds one lookup at a time: asking for another URL aborts the last. `run` fills in `result.value`. */
+/** Holds one lookup at a time: asking for another URL or version aborts the last. `run` fills in `result.value`. */
 function slot(run, pauseMs) {
   let current = null;
   async function repeat(url, result, signal) {
@@ -35,10 +35,10 @@ function slot(run, pauseMs) {
       current?.controller.abort();
       current = null;
     },
-    read(url) {
-      if (current?.url !== url) {
+    read(url, version) {
+      if (current?.url !== url || current.version !== version) {
         this.release();
-        current = { url, controller: new AbortController(), result: { value: null, error: null } };
+        current = { url, version, controller: new AbortController(), result: { value: null, error: null } };
         repeat(url, current.result, current.controller.signal);
       }
       return current.result;
@@ -47,7 +47,7 @@ function slot(run, pauseMs) {
 }
 
 const details = slot(async (response, result) => (result.value = await response.json()), REFRESH_MS);
-const explanations = slot(async (response, result) => (result.value = await response.text()));
+const explanations = slot(async (response, result) => Object.assign(result, { value: await response.text(), time: Date.now() }));
 // Each new stream begins with the log's tail, so it replaces the text.
 const logs = slot(async (response, result) => {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -62,9 +62,9 @@ const logs = slot(async (response, result) => {
   }
 }, LOG_RETRY_MS);
 
-export const detailOf = (row) => details.read(path('detail', row.table, row.namespace || '-', row.name));
-export const whyOf = (pod) => explanations.read(path('why', pod.namespace, pod.name));
-export const logOf = (pod, container, previous) => logs.read(path(previous ? 'previous-logs' : 'logs', pod.namespace, pod.name, container));
+export const detailOf = (row) => details.read(path('detail', row.table, ...(row.key.includes('/') ? row.key.split('/') : ['-', row.key])), row.uid);
+export const whyOf = (pod) => explanations.read(path('why', pod.namespace, pod.name), `${pod.uid} ${pod.message}`);
+export const logOf = (pod, container, previous) => logs.read(path(previous ? 'previous-logs' : 'logs', pod.namespace, pod.name, container), pod.uid);
 export const releaseWhy = () => explanations.release();
 export const releaseLog = () => logs.release();
 export const releaseAll = () => [details, explanations, logs].forEach((it) => it.release());

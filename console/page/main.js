@@ -3,13 +3,14 @@
 import { panel } from './detail.js';
 import { h, patch } from './dom.js';
 import { federation } from './federation.js';
+import { duration } from './format.js';
 import { help, listen, showHelp } from './keys.js';
 import { claimsView, eventsView, nodesView, podsView, servicesView, workloadsView } from './lists.js';
 import { overview, verdict } from './overview.js';
-import { route, viewHref } from './route.js';
+import { route, tabHref, viewHref } from './route.js';
 import { get, link, redraw, start } from './store.js';
 import { restoreTheme, toggleTheme } from './theme.js';
-import { empty } from './widgets.js';
+import { empty, prose } from './widgets.js';
 
 /** Ages advance even when nothing else does. */
 const TICK_MS = 1000;
@@ -23,12 +24,15 @@ const views = () => (get('console', 'hub') ? HUB_VIEWS : CLUSTER_VIEWS);
 /** Why what is shown is out of date, if it is. */
 function outage(quorum) {
   if (link.state === 'closed') return 'This page has lost `quorate console`. If it was restarted, open the new URL that it printed.';
-  return quorum?.lost && `No member answers (${quorum.lost}). This is the last known state; the console keeps trying.`;
+  if (quorum?.lost) return `No member answers (${quorum.lost}). This is the last known state; the console keeps trying.`;
+  if (!quorum?.outdated) return null;
+  const cause = quorum.refusal?.[0] === 401 ? 'the cluster rejects the credentials' : `${quorum.via} is not ready`;
+  return `The objects may be out of date: for ${duration(quorum.outdated)}, ${cause}.`;
 }
 
 function bar(current, quorum, isStale) {
   const about = get('console', 'about');
-  const tab = (name) => h('a', { href: viewHref(name), 'aria-current': name === current ? 'page' : null }, name);
+  const tab = (name) => h('a', { href: tabHref(name), 'aria-current': name === current ? 'page' : null }, name);
   const [colour, words] = quorum ? verdict(quorum) : ['idle', 'Connecting'];
   const state = isStale ? 'Disconnected' : colour === 'good' || colour === 'idle' ? 'Live' : words;
   return h('header.top',
@@ -57,10 +61,13 @@ function draw() {
   const view = Object.hasOwn(views(), wanted) ? wanted : 'overview';
   const quorum = get('console', 'quorum');
   const problem = outage(quorum);
+  const isLost = link.state === 'closed' || Boolean(quorum?.lost);
+  // The overview keeps its colours while a member answers, because the states of the members are current.
+  const isGrey = isLost || (problem && (view !== 'overview' || quorum.refusal));
   patch(document.getElementById('app'), [
-    bar(view, quorum, Boolean(problem)),
-    h('div', { role: 'alert' }, problem && h('p.outage', problem)),
-    h('.workspace', { class: problem && 'stale' },
+    bar(view, quorum, isLost),
+    h('div', { role: 'alert' }, problem && h('p.outage', prose(problem))),
+    h('.workspace', { class: isGrey && 'stale' },
       h('main', { key: view }, quorum ? views()[view]() : empty('Connecting…')),
       quorum && panel(open)),
     help(),

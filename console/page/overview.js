@@ -3,13 +3,16 @@
 import { h } from './dom.js';
 import { clusters } from './federation.js';
 import { count, isTrouble, plural, severity } from './format.js';
-import { viewHref } from './route.js';
+import { replace, route, viewHref } from './route.js';
 import { WORKLOADS, derived, events, get, isActive, rows, size, workloads } from './store.js';
 import { rates, timeline } from './timeline.js';
-import { badge, card, empty, entry, eventEntry, link, list, muted, watchNotice } from './widgets.js';
+import { badge, card, empty, entry, eventEntry, keepsScroll, link, list, muted, prose, watchNotice } from './widgets.js';
 import { zones } from './zones.js';
 
 const ENTRIES_SHOWN = 6;
+/** Entries that one click adds to those that need attention. */
+const ENTRIES_ADDED = 250;
+const DOWN = ['dead', 'unreachable', 'not started'];
 /** Seconds over which the rate of writes is averaged. */
 const RATE_WINDOW = 5;
 const JUDGED = ['Cluster', 'Node', 'Placement', 'ClusterPlacement', 'ServiceExport', ...WORKLOADS, 'Pod', 'Service', 'PersistentVolumeClaim'];
@@ -27,14 +30,18 @@ const readiness = derived(['Node', 'Pod', 'Cluster', ...WORKLOADS], () => {
   };
 });
 
+const isUnwell = ({ state }) => isTrouble(state) || DOWN.includes(state);
+
 /** The state of the control plane in a few words, and its colour. */
-export function verdict({ lost, refusal, members, hasQuorum, leader, warnings }) {
-  const down = members.filter((member) => isTrouble(member.state));
+export function verdict({ lost, outdated, refusal, members, hasQuorum, leader, warnings }) {
+  const down = members.filter(isUnwell);
   if (lost) return ['bad', 'No member answers'];
+  if (refusal && outdated) return ['bad', 'Out of date'];
   if (refusal) return ['idle', 'Members not shown'];
   if (!hasQuorum) return ['bad', 'No quorum'];
   if (!members.some((member) => member.name === leader && member.state === 'leader')) return ['bad', 'No leader in reach'];
-  if (down.length > 0) return ['warn', down.length === 1 ? `Member ${down[0].name} is ${down[0].state}` : `${down.length} members are down`];
+  if (down.length > 0) return ['warn', down.length === 1 ? `Member ${down[0].name} is ${down[0].state}` : `${down.length} members are not healthy`];
+  if (outdated) return ['warn', 'Out of date'];
   if (warnings.length > 0) return ['warn', `Quorum is healthy, with ${warnings.length === 1 ? 'a warning' : `${warnings.length} warnings`}`];
   return ['good', 'Quorum is healthy'];
 }
@@ -53,11 +60,18 @@ function tallyFigure(label, table, view) {
   return h('a.figure', { href: viewHref(view) }, h('span.label', label), h('span.value', { id: `ready-${view}` }, value));
 }
 
-function headline(quorum, samples, isHub) {
+/** The verdict on the control plane, unless that would be green above objects in trouble. */
+function overall(quorum) {
   const [colour, words] = verdict(quorum);
+  const { length } = troubles();
+  return colour === 'good' && length > 0 ? ['warn', `${words}, but ${plural(length, 'object')} need${length === 1 ? 's' : ''} attention`] : [colour, words];
+}
+
+function headline(quorum, samples, isHub) {
+  const [colour, words] = overall(quorum);
   const recent = rates(samples.slice(-RATE_WINDOW - 1));
   const rate = recent.reduce((sum, point) => sum + point.rate, 0) / Math.max(1, recent.length);
-  const up = quorum.members.filter((member) => !isTrouble(member.state)).length;
+  const up = quorum.members.filter((member) => !DOWN.includes(member.state)).length;
   const below = quorum.refusal ? refusalAdvice(quorum.refusal) : `${up} of ${plural(quorum.members.length, 'member')} up · revision ${count(quorum.revision)}`;
   return h('section.headline',
     h('.verdict', h('h1', { class: colour, id: 'verdict', role: 'status' }, words), h('p.muted.number', below)),
@@ -69,11 +83,13 @@ function headline(quorum, samples, isHub) {
 }
 
 function attention(members) {
-  const down = members.filter(({ state }) => isTrouble(state)).map(({ name, state }) => ({ table: 'Member', name, status: state }));
+  const down = members.filter(isUnwell).map(({ name, state }) => ({ table: 'Member', name, status: state }));
   const all = [...down, ...troubles()];
   const item = (row) => entry([muted(`${row.table.toLowerCase()} `), row.key ? link(row, row.key) : row.name], badge(row.status), row.message);
   const nothing = watchNotice('Pod') ?? empty('Nothing is failing or waiting.');
-  return card('Needs attention', all.length > 0 && count(all.length), h('div', { id: 'attention' }, all.length > 0 ? list(all, ENTRIES_SHOWN, item) : nothing));
+  const shown = Number(route().shown) || ENTRIES_SHOWN;
+  const more = (label) => h('button.small', { onclick: () => replace({ shown: String(shown + ENTRIES_ADDED) }) }, label);
+  return card('Needs attention', all.length > 0 && count(all.length), h('div', { id: 'attention' }, all.length > 0 ? list(all, shown, item, more) : nothing));
 }
 
 function recentEvents() {
@@ -84,11 +100,11 @@ function recentEvents() {
 export function overview() {
   const [quorum, history, isHub] = ['quorum', 'timeline', 'hub'].map((key) => get('console', key));
   const { namespace } = get('console', 'about');
-  return h('.page', { id: 'focus', tabindex: -1 },
+  return h('.page', { id: 'focus', tabindex: -1, ...keepsScroll() },
     headline(quorum, history.samples, isHub),
     h('.stack',
       quorum.members.length > 0 && !quorum.hasQuorum && h('p.notice.bad', 'Nothing can be written, and objects are shown as they last were. Start the members that are down.'),
-      quorum.warnings.map((warning) => h('p.notice.warn', warning)),
+      quorum.warnings.map((warning) => h('p.notice.warn', prose(warning))),
       namespace && size('Node') > 0 && h('p.notice.idle', `The load of nodes counts only the pods of the namespace ${namespace}.`)),
     isHub && clusters(),
     zones(quorum.members),

@@ -37,6 +37,26 @@ export const events = derived(['Event'], () => rows('Event').sort(newestFirst));
 export const newestFirst = (one, other) => Date.parse(other.time) - Date.parse(one.time);
 export const isActive = (pod) => pod.phase !== 'Succeeded' && pod.phase !== 'Failed';
 
+/** An earlier object of the same name has another UID. The events of a node may have its name in place of one. */
+export const isAbout = (event, row) =>
+  event.kind === row.table && keyOf(event) === row.key && ['', row.uid, row.name].includes(event.uid);
+
+/** The object that an event is about, if the console has it. A ReplicaSet stands for its Deployment. */
+export function subjectOf(event) {
+  if (event.kind === 'ReplicaSet') {
+    const deployment = get('Deployment', keyOf(event).replace(/-[^-]+$/, ''));
+    return deployment && Date.parse(event.time) >= Date.parse(deployment.created) ? deployment : null;
+  }
+  const row = get(event.kind, keyOf(event));
+  return row && isAbout(event, row) ? row : null;
+}
+
+/** `KIND/NAME` of an object's controller, and of the CronJob above that. */
+export function ownersOf({ owner, namespace }) {
+  const job = owner?.startsWith('Job/') && get('Job', keyOf({ namespace, name: owner.slice('Job/'.length) }));
+  return [owner, job?.owner].filter(Boolean);
+}
+
 const IDLE = Object.freeze({ cpu: 0, memory: 0, pods: 0 });
 const loads = derived(['Pod'], () => {
   const byNode = new Map();

@@ -2,13 +2,15 @@
 
 import { h } from './dom.js';
 import { age, count, percent, tone } from './format.js';
-import { openHref } from './route.js';
-import { get, keyOf } from './store.js';
+import { openHref, replace, route } from './route.js';
+import { get, subjectOf } from './store.js';
 
 /** A state is always spelled out; its colour only repeats it. */
 export const badge = (state) => h('span.badge', { class: tone(state) }, state);
 export const muted = (...content) => h('span.muted', ...content);
-export const empty = (message) => h('p.empty', message);
+/** Shows what is between backticks as code. */
+export const prose = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
+export const empty = (message) => h('p.empty', prose(message));
 export const link = (row, label = row.name) => h('a', { href: openHref(row) }, label);
 
 /** A link if the object is known, else its label. */
@@ -40,9 +42,14 @@ export function list(items, limit, item, more = (label) => label) {
 export const entry = (subject, state, message) =>
   h('li', h('.line', h('span.grow', subject), state), message && h('p.message', { title: message }, message));
 
+export function subjectLink(event) {
+  const [subject, label] = [subjectOf(event), `${event.kind.toLowerCase()}/${event.name}`];
+  return subject ? link(subject, label) : h('span', label);
+}
+
 export function eventEntry(event) {
-  const subject = reference(event.kind, keyOf(event), `${event.kind.toLowerCase()}/${event.name}`);
-  const reason = h('strong', { class: event.type === 'Warning' && 'warn' }, event.reason);
+  const subject = subjectLink(event);
+  const reason = h('strong', { class: event.type === 'Warning' && 'warn' }, reference('Event', event.key, event.reason));
   const times = event.count > 1 ? `${count(event.count)}× · ` : '';
   return entry([reason, ' ', subject], h('span.muted.number', times, age(event.time)), event.message);
 }
@@ -56,3 +63,19 @@ export function watchNotice(table) {
   const advice = canNarrow ? 'Ask for that right, or start the console with --namespace.' : 'Ask an administrator for that right.';
   return h('p.notice.warn', watch.message, watch.code === 403 && `. ${advice}`);
 }
+
+export function saveScroll(element) {
+  element.savedTop = String(Math.round(element.scrollTop) || '');
+  if (element.savedTop !== route().top) replace({ top: element.savedTop });
+}
+
+/** Properties of the element whose scroll position is part of the route. */
+export const keepsScroll = () => ({
+  onscroll: ({ currentTarget }) => currentTarget.clientHeight > 0 && saveScroll(currentTarget),
+  after: (element) => {
+    // It is hidden behind a panel, or its rows are still to come.
+    const cannotScroll = element.scrollHeight <= element.clientHeight;
+    if (cannotScroll) element.savedTop = null;
+    else if (element.savedTop !== route().top) element.scrollTop = Number((element.savedTop = route().top)) || 0;
+  },
+});

@@ -74,7 +74,7 @@ function memberPanel(member) {
 
 function nodePanel(zone, { own, ready, pods, cpu, memory, map }) {
   const named = (node) => h('li.line', h('span.grow', link(node)), node.status === 'Ready' ? meter(fullness(node), fullnessLabel(node)) : badge(node.status));
-  const tally = h('a', { href: viewHref('nodes', zone), class: ready < own.length && 'bad' }, `${count(ready)} of ${plural(own.length, 'node')} ready`);
+  const tally = h('a', { href: viewHref('nodes', `zone:${zone}`), class: ready < own.length && 'bad' }, `${count(ready)} of ${plural(own.length, 'node')} ready`);
   return h('.nodes',
     h('.line', h('span.grow', tally), muted(plural(pods, 'pod'))),
     map ? nodeMap(own, map) : h('ul.named', own.map(named)),

@@ -49,7 +49,7 @@ pub(crate) async fn start(
     let mut quorum = Quorum::new(&server, !config.accept_invalid_certs);
     match poll(&first, &clock).await {
         Outcome::Failed(cause) => return Err(Error::Unreachable { server, cause }),
-        Outcome::Refused(401, _) => return Err(Error::Unauthorized { server }),
+        Outcome::Refused { code: 401, .. } => return Err(Error::Unauthorized { server }),
         outcome => quorum.record(&server, outcome, began, clock.now()),
     }
     let (chosen, following) = watch::channel(first.clone());
@@ -133,9 +133,17 @@ async fn poll(client: &kube::Client, clock: &Clock) -> Outcome {
             Err(error) => Outcome::Failed(format!("invalid answer from {STATUS_PATH}: {error}")),
         },
         Ok(Err(kube::Error::Api(status))) if matches!(status.code, 401 | 403 | 404) => {
-            Outcome::Refused(status.code, status.message)
+            let is_ready = status.code != 401 && is_ready(client, clock).await;
+            Outcome::Refused { code: status.code, message: status.message, is_ready }
         }
         Ok(Err(error)) => Outcome::Failed(cause(&error)),
         Err(elapsed) => Outcome::Failed(elapsed.to_string()),
     }
+}
+
+/// Every user may read `/readyz`. A member without a quorum keeps its watches open, and sends nothing.
+async fn is_ready(client: &kube::Client, clock: &Clock) -> bool {
+    let Ok(request) = http::Request::get("/readyz").body(kube::client::Body::empty()) else { return false };
+    let answer = clock.timeout(POLL_DEADLINE, client.send(request)).await;
+    matches!(answer, Ok(Ok(response)) if !response.status().is_server_error())
 }

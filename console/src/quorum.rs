@@ -16,6 +16,9 @@ const SILENCE: Duration = Duration::from_millis(750);
 /// A server that refuses the route is asked this much later: it logs and audits each refusal.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
+/// For how long the chosen member may be unready before its objects count as old. An election takes less.
+const UNREADY_GRACE: Duration = Duration::from_secs(2);
+
 /// What `/quorate/v1/status` answers.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -62,14 +65,18 @@ struct Figures {
 pub(crate) enum Outcome {
     Status(Status),
     /// The server lives, but the user may not read the route, or it is not Quorate.
-    Refused(u16, String),
+    Refused {
+        code: u16,
+        message: String,
+        is_ready: bool,
+    },
     Failed(String),
 }
 
 impl Outcome {
     /// The least time until the next poll.
     pub(crate) fn pause(&self) -> Duration {
-        if matches!(self, Self::Refused(..)) { REFUSED_PAUSE } else { Duration::ZERO }
+        if matches!(self, Self::Refused { .. }) { REFUSED_PAUSE } else { Duration::ZERO }
     }
 }
 
@@ -80,6 +87,7 @@ struct Endpoint {
     refusal: Option<(u16, String)>,
     failure: Option<String>,
     answers_until: Option<Instant>,
+    is_unready: bool,
 }
 
 impl Endpoint {
@@ -87,8 +95,9 @@ impl Endpoint {
         self.answers_until.is_some_and(|until| now < until)
     }
 
-    fn is_ready(&self) -> bool {
-        self.status.as_ref().is_none_or(|status| status.ready)
+    /// Whether the objects that it serves are current.
+    fn is_ready(&self, now: Instant) -> bool {
+        self.answers(now) && !self.is_unready
     }
 }
 
@@ -99,6 +108,8 @@ pub(crate) struct View {
     pub via: String,
     /// Why no member answers. Everything else is then the last known state.
     pub lost: Option<String>,
+    /// Seconds since that member was last ready, if it is not.
+    pub outdated: Option<u64>,
     pub refusal: Option<(u16, String)>,
     pub leader: Option<String>,
     pub term: u64,
@@ -136,21 +147,25 @@ pub(crate) struct Quorum {
     endpoints: BTreeMap<String, Endpoint>,
     /// The most authoritative status of the last step that had one.
     known: Status,
+    unready_since: Option<Instant>,
 }
 
 impl Quorum {
     pub(crate) fn new(seed: &str, discovers: bool) -> Self {
         let endpoints = [(seed.to_owned(), Endpoint::default())].into();
-        Self { seed: seed.to_owned(), discovers, chosen: seed.to_owned(), endpoints, known: Status::default() }
+        let known = Status::default();
+        Self { seed: seed.to_owned(), discovers, chosen: seed.to_owned(), endpoints, known, unready_since: None }
     }
 
     pub(crate) fn record(&mut self, address: &str, outcome: Outcome, began: Instant, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(address) else { return };
         let answers_until = Some(now + outcome.pause() + SILENCE + (now - began) * 2);
         *endpoint = match outcome {
-            Outcome::Status(status) => Endpoint { status: Some(status), answers_until, ..Endpoint::default() },
-            Outcome::Refused(code, why) => {
-                Endpoint { refusal: Some((code, why)), answers_until, ..Endpoint::default() }
+            Outcome::Status(status) => {
+                Endpoint { is_unready: !status.ready, status: Some(status), answers_until, ..Endpoint::default() }
+            }
+            Outcome::Refused { code, message, is_ready } => {
+                Endpoint { refusal: Some((code, message)), is_unready: !is_ready, answers_until, ..Endpoint::default() }
             }
             Outcome::Failed(why) => {
                 Endpoint { status: endpoint.status.take(), failure: Some(why), ..Endpoint::default() }
@@ -167,11 +182,14 @@ impl Quorum {
         }
         self.discover();
         let rank = |(address, endpoint): &(&String, &Endpoint)| {
-            (endpoint.answers(now), endpoint.answers(now) && endpoint.is_ready(), **address == self.chosen)
+            (endpoint.answers(now), endpoint.is_ready(now), **address == self.chosen)
         };
         if let Some((address, _)) = self.endpoints.iter().max_by_key(rank) {
             self.chosen = address.clone();
         }
+        let is_ready = self.endpoints[&self.chosen].is_ready(now);
+        self.unready_since = (!is_ready).then(|| self.unready_since.unwrap_or(now));
+
         Step { addresses: self.endpoints.keys().cloned().collect(), chosen: self.chosen.clone(), view: self.view(now) }
     }
 
@@ -198,6 +216,11 @@ impl Quorum {
         View {
             via: own.status.as_ref().map_or(&self.chosen, |status| &status.member).clone(),
             lost: (!own.answers(now)).then(failure),
+            outdated: self
+                .unready_since
+                .map(|since| now - since)
+                .filter(|it| *it >= UNREADY_GRACE)
+                .map(|it| it.as_secs()),
             refusal: own.refusal.clone(),
             leader: known.leader.clone(),
             term: known.term,

@@ -4,6 +4,7 @@
 
 pub(crate) mod detail;
 pub(crate) mod federation;
+pub(crate) mod rollout;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +27,11 @@ fn number(value: &Value, pointer: &str) -> u64 {
 }
 
 fn message(value: &Value) -> String {
-    text(value, "/message").chars().take(MESSAGE_MAX).collect()
+    let whole = text(value, "/message");
+    match whole.char_indices().nth(MESSAGE_MAX) {
+        Some((end, _)) => format!("{}…", &whole[..end]),
+        None => whole.to_owned(),
+    }
 }
 
 fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
@@ -54,6 +59,8 @@ pub(crate) fn key(object: &Value) -> String {
 fn row(object: &Value, mut fields: Value) -> Value {
     fields["name"] = text(object, "/metadata/name").into();
     fields["namespace"] = text(object, "/metadata/namespace").into();
+    fields["uid"] = text(object, "/metadata/uid").into();
+    fields["labels"] = object["metadata"]["labels"].clone();
     fields["created"] = text(object, "/metadata/creationTimestamp").into();
     fields
 }
@@ -126,29 +133,6 @@ fn workload(object: &Value, template: &str, status: &str, counts: Option<(u64, u
     row(object, json!({"status": status, "ready": ready, "desired": desired, "images": images, "owner": owner(object)}))
 }
 
-fn rollout(object: &Value, ready: u64, updated: u64, desired: u64) -> Value {
-    let status = match (ready, desired) {
-        (_, 0) => "ScaledToZero",
-        _ if condition(object, "Progressing")["status"] == "False" => "Stalled",
-        (0, _) => "Unavailable",
-        _ if updated < desired => "Updating",
-        _ if ready < desired => "Degraded",
-        _ => "Ready",
-    };
-    workload(object, "/spec/template", status, Some((ready, desired)))
-}
-
-/// A Deployment or StatefulSet.
-pub(crate) fn replicated(object: &Value) -> Value {
-    let count = |pointer| number(object, pointer);
-    rollout(object, count("/status/readyReplicas"), count("/status/updatedReplicas"), count("/spec/replicas"))
-}
-
-pub(crate) fn daemon_set(object: &Value) -> Value {
-    let count = |field| number(&object["status"], field);
-    rollout(object, count("/numberReady"), count("/updatedNumberScheduled"), count("/desiredNumberScheduled"))
-}
-
 pub(crate) fn job(job: &Value) -> Value {
     let status = ["Complete", "Failed", "Suspended"].into_iter().find(|kind| holds(job, kind)).unwrap_or("Running");
     let counts = (number(job, "/status/succeeded"), job["spec"]["completions"].as_u64().unwrap_or(1));
@@ -214,5 +198,6 @@ pub(crate) fn event(event: &Value) -> Value {
         "type": text(event, "/type"), "reason": text(event, "/reason"), "message": message(event),
         "count": number(event, "/count").max(number(event, "/series/count")).max(1),
         "kind": text(about, "/kind"), "namespace": text(about, "/namespace"), "name": text(about, "/name"),
+        "uid": text(about, "/uid"),
     })
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::model::Model;
-use crate::rows::{self, federation, items, text};
+use crate::rows::{self, federation, items, rollout, text};
 
 /// The newest events that are kept. An object's older ones are looked up when it is opened.
 const EVENTS_MAX: usize = 1000;
@@ -45,9 +45,9 @@ const EVERYWHERE: [Kind; 10] = [
     kind("Node", "v1", "nodes", false, rows::node),
     kind("Pod", "v1", "pods", true, rows::pod),
     kind("Event", "v1", "events", true, rows::event),
-    kind("Deployment", "apps/v1", "deployments", true, rows::replicated),
-    kind("StatefulSet", "apps/v1", "statefulsets", true, rows::replicated),
-    kind("DaemonSet", "apps/v1", "daemonsets", true, rows::daemon_set),
+    kind("Deployment", "apps/v1", "deployments", true, rollout::deployment),
+    kind("StatefulSet", "apps/v1", "statefulsets", true, rollout::stateful_set),
+    kind("DaemonSet", "apps/v1", "daemonsets", true, rollout::daemon_set),
     kind("Job", "batch/v1", "jobs", true, rows::job),
     kind("CronJob", "batch/v1", "cronjobs", true, rows::cron_job),
     kind("Service", "v1", "services", true, rows::service),
@@ -58,12 +58,13 @@ const ON_A_HUB: [Kind; 6] = [
     kind("Cluster", FEDERATION, "clusters", false, federation::cluster),
     kind("Placement", FEDERATION, "placements", true, federation::placement),
     kind("ClusterPlacement", FEDERATION, "clusterplacements", false, federation::placement),
-    kind("PlacementDecision", FEDERATION, "placementdecisions", false, federation::decision),
+    kind(DECISION, FEDERATION, "placementdecisions", false, federation::decision),
     kind("ServiceExport", "multicluster.x-k8s.io/v1beta1", "serviceexports", true, federation::export),
     // Each importing cluster decides its routes itself, so they are read from the members, through the hub's view.
     kind(ROUTE, "discovery.k8s.io/v1", "endpointslices", true, federation::route),
 ];
 const ROUTE: &str = "Route";
+const DECISION: &str = "PlacementDecision";
 
 impl Kind {
     pub(crate) fn named(name: &str) -> Option<Self> {
@@ -108,6 +109,10 @@ pub(crate) fn start(client: &kube::Client, namespace: Option<&str>, model: &Mode
             scope.spawn_lasting_until_cancelled(kind.name, table.follow(watch));
         }
     };
+    // The tables whose rows the page can open.
+    let kinds = EVERYWHERE.into_iter().chain(ON_A_HUB).map(|kind| kind.name);
+    model.put("console", "kinds", &kinds.filter(|name| ![ROUTE, DECISION].contains(name)).collect());
+
     EVERYWHERE.into_iter().for_each(&follow);
     let (client, model, env) = (client.clone(), model.clone(), env.clone());
     scope.spawn_until_cancelled("hub", async move {

@@ -37,6 +37,11 @@ window.shownAt = null;
 const observer = new MutationObserver(() => shown() && (observer.disconnect(), (window.shownAt = Date.now())));
 observer.observe(document.body, { subtree: true, childList: true, characterData: true, attributes: true });
 """
+ARE_ON_SCREEN = """
+const all = [...document.querySelectorAll(arguments[0])];
+const isWhole = (it) => it.getBoundingClientRect().right <= innerWidth && it.scrollHeight <= it.clientHeight + 1;
+return all.length > 0 && all.every(isWhole);
+"""
 
 
 def open_console(processes: Processes, browser: Browser, kubeconfig: Path, *flags: str) -> str:
@@ -181,30 +186,146 @@ def warnings(processes: Processes, browser: Browser) -> None:
     assert browser.script("return document.querySelectorAll('.workspace :is(img, script)').length") == 0
 
 
+def states(processes: Processes, browser: Browser) -> None:
+    """A blocked rollout, a pod that replaces its namesake, a changing obstacle, and a quota's refusal."""
+    cluster = Cluster(SERVER, processes, "m", ZONES[:1])
+    cluster.simulate_nodes(1)
+    api = cluster.api
+    api.workload("Deployment", "default", "web", 1)
+    url = open_console(processes, browser, cluster.admin)
+    browser.press("3")
+    browser.shows(".row", "^web Ready ")
+    giant = {"name": "web", "image": "web:1", "resources": {"requests": {"cpu": 500}}}
+    api.call("PATCH", "/apis/apps/v1/namespaces/default/deployments/web", {"spec": {"template": {"spec": {"containers": [giant]}}}})
+    wait("the new pod", lambda: api.call("GET", "/apis/apps/v1/namespaces/default/deployments/web")["status"]["replicas"] == 2)
+    browser.shows(".row", "^web Updating .* 1/1")
+    browser.press("1")
+    browser.shows("#verdict.warn", "^Quorum is healthy, but 2 objects need attention$")
+
+    api.create("v1", "Pod", "default", "app", spec={"containers": [giant], "nodeSelector": {"disk": "fast"}})
+    browser.open(f"{url}#pods?open=Pod/default/app")
+    browser.shows("#why", r"^Why it is pending as of \d\d:.* node affinity/selector")
+    browser.shows("#events", "FailedScheduling")
+    api.call("PATCH", "/api/v1/nodes/node-0", {"metadata": {"labels": {"disk": "fast"}}})
+    browser.shows("#why", "^(?!.* node affinity/selector).* Insufficient cpu")
+
+    api.call("DELETE", "/api/v1/namespaces/default/pods/app")
+    api.create("v1", "Pod", "default", "app", spec={"containers": [{"name": "web", "image": "web:1"}]})
+    browser.shows("#events", "Scheduled")
+    assert "FailedScheduling" not in browser.texts("#events")[0]
+
+    api.create("v1", "Namespace", "", "tight")
+    api.create("v1", "ResourceQuota", "tight", "none", spec={"hard": {"pods": 0}})
+    wait("the quota's status", lambda: api.call("GET", "/api/v1/namespaces/tight/resourcequotas/none")["status"].get("used"))
+    api.workload("Deployment", "tight", "api", 1)
+    browser.open(f"{url}#events?filter=FailedCreate")
+    browser.shows(".row", "FailedCreate")
+    browser.click(".row")
+    browser.shows("#message", "exceeded quota: none, .* limited: pods=0$")
+    browser.click("#panel .facts a")
+    browser.shows("#panel", "^Deployment api .* FailedCreate replicaset/api-")
+
+
+def place(processes: Processes, browser: Browser) -> None:
+    """Among 300 pods, the user keeps their place, and finds the pods of a workload, a label, and all that need attention."""
+    cluster = Cluster(SERVER, processes, "m", ZONES[:1])
+    api, name = cluster.api, "checkout-service-of-the-european-shop"
+    for namespace, replicas in [("shop", 40), ("bank", 260)]:
+        api.create("v1", "Namespace", "", namespace)
+        api.workload("Deployment", namespace, name, replicas)
+    api.create("v1", "Pod", "shop", "labelled", spec={"containers": [{"name": "main", "image": "main:1"}]})
+    api.call("PATCH", "/api/v1/namespaces/shop/pods/labelled", {"metadata": {"labels": {"team": "shop"}}})
+
+    url = open_console(processes, browser, cluster.admin)
+    browser.shows("#attention button", "^and 297 more$")
+    browser.click("#attention button")
+    browser.shows("#attention button", "^and 47 more$")
+
+    browser.open(f"{url}#workloads?open=Deployment/shop/{name}")
+    browser.shows("#pods .more", "^and 15 more$")
+    browser.click("#pods .more a")
+    browser.shows("#tally", "^40 of 301$")
+    browser.open(f"{url}#pods?filter=team%3Dshop")
+    browser.shows("#tally", "^1 of 301$")
+
+    browser.open(f"{url}#pods")
+    browser.shows("#tally", "^301$")
+    browser.press("/bank" + ENTER + TAB + ENTER + ENTER)
+    browser.shows("[aria-sort=descending]", "^Name$")
+    browser.press("j" * 60 + ENTER)
+    browser.shows("#yaml", "Show")
+    browser.click("#yaml button")
+    browser.shows("#yaml pre", "kind: Pod")
+    wait("the URL", lambda: "yaml=1" in browser.script("return location.hash"))
+
+    def view() -> list[object]:
+        texts = [browser.texts(selector) for selector in ("#tally", "[aria-sort=descending]", "#cursor .name", "#panel h2", "#yaml button")]
+        return [*texts, browser.script("return document.querySelector('#focus')?.scrollTop")]
+
+    before = view()
+    assert before[0] == ["260 of 301"] and before[2] == before[3] and before[-1] > 1000, before
+    assert browser.script(ARE_ON_SCREEN, ".row .name"), "names are whole beside a panel"
+    browser.screenshot("place")
+    browser.call("/refresh", {})
+    wait("the same view after a reload", lambda: view() == before)
+    browser.press("2")
+    browser.shows("h1", "^Nodes$")
+    browser.press("4")
+    wait("the same view after another", lambda: view() == before)
+
+    browser.press(ESCAPE)
+    browser.resize(420, 900)
+    wait("whole names on a phone", lambda: browser.script(ARE_ON_SCREEN, ".row .name"))
+    browser.screenshot("place-narrow")
+
+
+def bind_viewer(cluster: Cluster, namespace: str) -> Path:
+    """Returns a kubeconfig for the first member, of a user who may only view the namespace."""
+    group = "rbac.authorization.k8s.io"
+    role, subject = {"apiGroup": group, "kind": "ClusterRole", "name": "view"}, {"kind": "User", "name": "viewer"}
+    cluster.api.create(f"{group}/v1", "RoleBinding", namespace, "viewer", roleRef=role, subjects=[subject])
+    return cluster.kubeconfig("m1", "viewer")
+
+
+def outdated(processes: Processes, browser: Browser) -> None:
+    """A user who may not see the members is told when the objects are old."""
+    cluster = Cluster(SERVER, processes, "m", ZONES)
+    open_console(processes, browser, bind_viewer(cluster, "default"), "--namespace", "default")
+    browser.shows("#link", "^Live$")
+    cluster.kill("m2")
+    cluster.kill("m3")
+    browser.shows(".outage", "may be out of date", deadline=20)
+    browser.shows("#link.bad", "^Out of date$")
+    cluster.start("m2")
+    browser.shows("#link", "^Live$")
+    assert not browser.texts(".outage")
+
+
 def rights(processes: Processes, browser: Browser) -> None:
     """The page shows what its user may read, and says what is missing. Without the token it shows nothing."""
     cluster = Cluster(SERVER, processes, "m", ZONES[:1])
     for namespace in ("shop", "bank"):
         cluster.api.create("v1", "Namespace", "", namespace)
         cluster.api.workload("Deployment", namespace, f"{namespace}-app", 0)
-    group = "rbac.authorization.k8s.io"
-    role, subject = {"apiGroup": group, "kind": "ClusterRole", "name": "view"}, {"kind": "User", "name": "viewer"}
-    cluster.api.create(f"{group}/v1", "RoleBinding", "shop", "viewer", roleRef=role, subjects=[subject])
-    kubeconfig = cluster.kubeconfig("m1", "viewer")
+    kubeconfig = bind_viewer(cluster, "shop")
 
     open_console(processes, browser, kubeconfig)
     browser.shows(".verdict", "Members not shown .* quorate:member-reader")
     browser.press("3")
     browser.shows(".notice", 'User "viewer" cannot list .* --namespace')
+    browser.script("location.hash = 'pods?open=Pod/bank/vault'")
+    browser.shows("#panel", 'User "viewer" cannot list')
     open_console(processes, browser, kubeconfig, "--namespace", "shop")
     browser.shows("#ready-workloads", "^1 / 1$")
     browser.screenshot("viewer")
     browser.press("3")
     browser.shows(".row", "^shop-app ")
+    browser.script("location.hash = 'pods?open=Pod/bank/vault'")
+    browser.shows("#panel", "shows only the namespace shop")
 
     processes.children[-1].terminate()
     assert processes.children[-1].wait() == 0
-    browser.shows(".outage", "lost `quorate console`")
+    browser.shows(".outage code", "^quorate console$")
     url = open_console(processes, browser, kubeconfig)
     browser.open(url.rsplit("/", 2)[0])
     browser.shows("body", "^Missing or wrong token")
@@ -230,6 +351,8 @@ def failover(processes: Processes, browser: Browser) -> None:
     cluster.kill("m2")
     browser.shows("#verdict", "^No quorum$")
     browser.shows("#attention", "member m1 dead member m2 dead")
+    browser.shows(".verdict", "1 of 3 members up")
+    browser.shows(".outage", "may be out of date: for .* m3 is not ready")
     browser.screenshot("no-quorum")
     cluster.kill("m3")
     browser.shows(".outage", "No member answers .* last known state")
@@ -290,10 +413,36 @@ def hub(processes: Processes, browser: Browser) -> None:
     browser.shows("#placements", r"us \S+ Unreachable")
     browser.shows("[data-from=us]", "unknown")
     browser.screenshot("hub-loss")
+    browser.resize(420, 900)
+    wait("replica counts within the screen", lambda: browser.script(ARE_ON_SCREEN, "#placements .chip"))
+    browser.screenshot("hub-narrow")
+    browser.resize(1360, 900)
+    browser.click("[data-cluster=us] a")
+    browser.shows("#panel", "Nodes ready unknown")
     browser.press("3")
-    browser.shows(".row", "^web ")
+    browser.shows(".row", "^web Degraded ")
     browser.press(ENTER)
     browser.shows("#copies", "eu 6/6 ready Applied")
+
+
+def node_ports(processes: Processes, browser: Browser) -> None:
+    """Between networks, a route leads to nodes, and the page counts the pods behind them."""
+    centre = Cluster(SERVER, processes, "hub", ZONES[:1], "--hub")
+    for number, name in enumerate(["eu", "us"], 1):
+        member = Cluster(SERVER, processes, name, [f"{name}-1a"])
+        member.simulate_nodes(1)
+        member.api.call("PATCH", "/api/v1/nodes/node-0", {"metadata": {"annotations": {"federation.quorate.io/address": f"192.0.2.{number}"}}})
+        run(SERVER, "federation", "join", name, "--member-kubeconfig", member.admin, "--kubeconfig", centre.admin)
+    centre.api.create("v1", "Namespace", "", "shop")
+    run(SERVER, "federation", "place", "shop", "--divide", "eu=2,us=1", "--kubeconfig", centre.admin)
+    centre.api.workload("Deployment", "shop", "web", 6)
+    centre.api.create("v1", "Service", "shop", "web", spec={"selector": {"app": "web"}, "ports": [{"port": 8080}]})
+    run(SERVER, "federation", "export", "shop/web", "--kubeconfig", centre.admin)
+
+    open_console(processes, browser, centre.admin)
+    browser.shows("#ready-federation", "^2 / 2$")
+    browser.press("2")
+    browser.shows("[data-from=us]", "^us → eu 4 unused us 2 endpoints$")
 
 
 def fill(api: Client, count: int) -> None:
@@ -378,10 +527,11 @@ def containers(processes: Processes, browser: Browser) -> None:
     browser.shows("#log", "^last words$")
     browser.click("#pods a")
     browser.shows("#panel", r"Memory [\d.]+ \wiB used")
+    browser.shows("#containers", r"crasher .* Last exit code: 1 \(Error\)")
 
 
 def main() -> None:
-    cases = {case.__name__: case for case in (objects, warnings, rights, failover, hub, scale, containers)}
+    cases = {case.__name__: case for case in (objects, warnings, states, place, outdated, rights, failover, hub, node_ports, scale, containers)}
     unknown = [name for name in sys.argv[2:] if name not in cases]
     assert not unknown, f"unknown cases {unknown}; choose from {list(cases)}"
     for name in sys.argv[2:]:

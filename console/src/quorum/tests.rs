@@ -15,6 +15,10 @@ fn status(member: &str, changes: Value) -> Outcome {
     Outcome::Status(serde_json::from_value(answer).unwrap())
 }
 
+fn refused(is_ready: bool) -> Outcome {
+    Outcome::Refused { code: 403, message: "forbidden".to_owned(), is_ready }
+}
+
 fn healthy() -> (Quorum, Instant) {
     let (mut quorum, now) = (Quorum::new("a", true), Clock::real().now());
     for name in NAMES {
@@ -88,7 +92,20 @@ fn members_that_were_never_reached_are_shown_as_their_peers_see_them() {
 #[test]
 fn a_server_that_refuses_the_route_is_not_lost_between_its_rare_polls() {
     let (mut quorum, now) = (Quorum::new("a", true), Clock::real().now());
-    quorum.record("a", Outcome::Refused(403, "forbidden".to_owned()), now, now);
+    quorum.record("a", refused(true), now, now);
     let view = quorum.step(now + REFUSED_PAUSE).view;
     assert_eq!((view.lost, view.refusal), (None, Some((403, "forbidden".to_owned()))));
+}
+
+#[test]
+fn the_objects_of_an_unready_member_are_outdated_for_every_user() {
+    let outcomes: [fn(bool) -> Outcome; 2] = [refused, |is_ready| status("a", json!({ "ready": is_ready }))];
+    for outcome in outcomes {
+        let (mut quorum, began) = (Quorum::new("a", false), Clock::real().now());
+        for (second, is_ready, outdated) in [(0, true, None), (1, false, None), (9, false, Some(8)), (10, true, None)] {
+            let now = began + Duration::from_secs(second);
+            quorum.record("a", outcome(is_ready), now, now);
+            assert_eq!(quorum.step(now).view.outdated, outdated);
+        }
+    }
 }

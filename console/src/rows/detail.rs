@@ -27,7 +27,7 @@ pub(crate) fn of(object: &Value) -> Value {
     let names: Value = lists.flat_map(|list| items(object, &list)).map(|container| text(container, "/name")).collect();
     json!({
         "containerNames": names,
-        "labels": object["metadata"]["labels"],
+        "message": object["message"],
         "conditions": items(object, "/status/conditions").iter().map(condition).collect::<Value>(),
         "taints": items(object, "/spec/taints").iter().map(taint).collect::<Value>(),
         "address": addresses.into_iter().find(|address| !address.is_empty()),
@@ -70,7 +70,9 @@ fn containers(pod: &Value, specs: &str, statuses: &str) -> Vec<Value> {
         let status = items(pod, statuses).iter().find(|it| it["name"] == spec["name"]).unwrap_or(&Value::Null);
         let state = &status["state"];
         let reason = state["waiting"]["reason"].as_str().or(state["terminated"]["reason"].as_str());
+        let ended = state.get("terminated").or(status["lastState"].get("terminated"));
         json!({
+            "exit": ended.map(|ended| json!({"code": ended["exitCode"], "reason": ended["reason"]})),
             "name": text(spec, "/name"), "image": text(spec, "/image"), "restarts": number(status, "/restartCount"),
             "status": reason.unwrap_or(if state["running"].is_object() { "Running" } else { "Waiting" }),
         })

@@ -70,5 +70,7 @@ pub(crate) fn route(slice: &Value) -> Value {
         "ports": items(slice, "/ports").iter().map(|port| text(port, "/name")).collect::<Value>(),
         "inUse": endpoints.iter().filter(|endpoint| endpoint["conditions"]["ready"] == true).count(),
         "endpoints": endpoints.len(),
+        // Set if the endpoints are nodes.
+        "pods": text(metadata, "/annotations/federation.quorate.io~1ready-pods").parse::<u64>().ok(),
     })
 }

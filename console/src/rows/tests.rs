@@ -13,6 +13,7 @@ fn a_pod_has_its_deployment_and_its_requests_but_no_environment() {
     let expected = json!({
         "name": "web-5d-x", "namespace": "shop", "created": "", "node": "n", "phase": "Running", "status": "Running",
         "message": "", "ready": true, "restarts": 2, "cpu": 500, "memory": 1024, "owner": "Deployment/web",
+        "uid": "", "labels": {"pod-template-hash": "5d"},
     });
     assert_eq!(pod(&object), expected);
     assert!(!detail::of(&object).to_string().contains("secret"));
@@ -47,14 +48,11 @@ fn a_heartbeat_does_not_change_a_node_row() {
 }
 
 #[test]
-fn a_workload_status_follows_its_counts() {
-    for (ready, updated, desired, expected) in [
-        (0, 0, 0, "ScaledToZero"),
-        (0, 3, 3, "Unavailable"),
-        (3, 1, 3, "Updating"),
-        (2, 3, 3, "Degraded"),
-        (3, 3, 3, "Ready"),
-    ] {
-        assert_eq!(rollout(&json!({}), ready, updated, desired)["status"], expected);
-    }
+fn a_container_that_waits_to_restart_has_its_last_exit_code() {
+    let status = json!({
+        "name": "web", "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+        "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}},
+    });
+    let pod = json!({"spec": {"containers": [{"name": "web"}]}, "status": {"containerStatuses": [status]}});
+    assert_eq!(detail::of(&pod)["containers"][0]["exit"], json!({"code": 137, "reason": "OOMKilled"}));
 }

@@ -22,6 +22,8 @@ use crate::watcher::Key;
 /// Endpoints of one export that are probed. The others are up while any of these is.
 pub(super) const MAX_PROBED: usize = 16;
 const SOURCE_CLUSTER_LABEL: &str = "multicluster.kubernetes.io/source-cluster";
+/// On a slice whose endpoints are nodes: how many ready pods the export has behind them.
+const READY_PODS_ANNOTATION: &str = "federation.quorate.io/ready-pods";
 
 /// The service proxy of the importing cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -334,7 +336,8 @@ fn slices_for(sources: &[Source<'_>], merged: &Properties, reaches: &[Reach<'_>]
                     "multicluster.kubernetes.io/service-name": name(owner),
                     SOURCE_CLUSTER_LABEL: cluster,
                 });
-                metadata["annotations"] = json!({ ENDPOINT_WEIGHT_ANNOTATION: weight });
+                let pods = (source.export.route == Route::NodePorts).then(|| source.export.ready.to_string());
+                metadata["annotations"] = json!({ ENDPOINT_WEIGHT_ANNOTATION: weight, READY_PODS_ANNOTATION: pods });
                 slices.push(changes::slice(metadata, merged.family, &ports, &mut group.endpoints.iter().zip(rotation)));
             }
         }
