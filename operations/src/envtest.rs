@@ -5,6 +5,7 @@
 
 pub mod arguments;
 pub mod etcd;
+mod feature_gates;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

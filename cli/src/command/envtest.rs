@@ -1,5 +1,6 @@
 //! `quorate envtest`, and the two programs in the directory that it writes.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use clap::{Args, FromArgMatches};
 use quorate_apiserver_pki::identity::Identity;
 use quorate_controllers::Selection;
 use quorate_env::Env;
-use quorate_operations::envtest::arguments::{self, Translation};
+use quorate_operations::envtest::arguments::{self, Takes, Translation};
 use quorate_operations::envtest::{self, etcd};
 use quorate_reflector::client::Client;
 use tokio::net::TcpListener;
@@ -83,9 +84,12 @@ fn parse(words: &[String]) -> anyhow::Result<(Translation, ApiFlags)> {
     let parser = clap::Command::new(envtest::API_SERVER).no_binary_name(true).args_override_self(true);
     let parser = ApiFlags::augment_args(parser);
 
-    let is_shared =
-        |name: &str| !NOT_SHARED.contains(&name) && parser.get_arguments().any(|arg| arg.get_long() == Some(name));
-    let translation = arguments::translate(words, is_shared)?;
+    let shared = |name: &str| {
+        let flag = parser.get_arguments().find(|arg| arg.get_long() == Some(name) && !NOT_SHARED.contains(&name))?;
+        let is_boolean = flag.get_value_parser().type_id() == TypeId::of::<bool>();
+        Some(if is_boolean { Takes::Boolean } else { Takes::Text })
+    };
+    let translation = arguments::translate(words, shared)?;
 
     let flags = ApiFlags::from_arg_matches(&parser.try_get_matches_from(&translation.member_flags)?)?;
     Ok((translation, flags))

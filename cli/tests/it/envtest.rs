@@ -49,7 +49,10 @@ fn only_the_chosen_controllers_run() {
     await_true("etcd", DEADLINE, || Ok(TcpStream::connect(&etcd).is_ok())).unwrap();
 
     let port = address.rsplit(':').next().unwrap();
-    let words = format!("--etcd-servers=http://{etcd} --cert-dir=. --secure-port {port} --token-auth-file=tokens");
+    let words = format!(
+        "--etcd-servers=http://{etcd} --cert-dir=. --secure-port {port} --token_auth_file=tokens --anonymous-auth=F \
+         --feature-gates=WatchList=true"
+    );
     let server = Running::start(program(home, "kube-apiserver", &words));
     server.says("member started");
 
@@ -78,7 +81,7 @@ fn what_is_not_supported_is_refused_by_name() {
     said(install(home, ""));
 
     for (name, words, flag) in [
-        ("kube-apiserver", "--etcd-servers=unused --feature-gates=A=true", "--feature-gates=A=true"),
+        ("kube-apiserver", "--etcd-servers=unused --watch_cache=false", "--watch-cache=false"),
         ("etcd", "--quota-backend-bytes=1", "--quota-backend-bytes"),
     ] {
         let expected = format!("{flag} is not supported by the stand-in for {name}; remove it from the suite");

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
+use super::feature_gates;
+
 /// Turn off what kube-apiserver lacks. The suite's own flags come later, and win.
 const LIKE_UPSTREAM: [&str; 5] = [
     "--without=scheduler,metrics",
@@ -13,6 +15,7 @@ const LIKE_UPSTREAM: [&str; 5] = [
     "--shutdown-delay-duration=0",
     "--backup-disk-percent=0",
 ];
+const ALLOW_PRIVILEGED: &str = "allow-privileged";
 const NODE_RESTRICTION: &str = "NodeRestriction";
 /// kube-apiserver logs every request from this `--v` on.
 const DEBUG_VERBOSITY: u8 = 3;
@@ -29,26 +32,53 @@ pub struct Translation {
     pub member_flags: Vec<String>,
 }
 
-/// Each flag's name and value. A flag without a value is a switch.
-pub(super) fn split(words: &[String]) -> anyhow::Result<Vec<(&str, &str)>> {
-    // envtest's templates leave empty words.
-    let mut words = words.iter().map(String::as_str).filter(|word| !word.is_empty()).peekable();
+/// What a member's flag takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Takes {
+    Boolean,
+    Text,
+}
+
+/// The spellings of Go's `strconv.ParseBool`.
+pub(super) fn parse_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
+    }
+}
+
+/// Each flag's name, with dashes for underscores, and its value. Only a switch can stand without a value, so the next
+/// word of any other flag may begin with a dash.
+pub(super) fn split(words: &[String], is_switch: impl Fn(&str) -> bool) -> anyhow::Result<Vec<(String, &str)>> {
+    let mut words = words.iter().map(String::as_str).peekable();
     let mut flags = Vec::new();
 
-    while let Some(word) = words.next() {
+    // envtest's templates leave empty words.
+    while let Some(word) = words.find(|word| !word.is_empty()) {
         let flag = word.strip_prefix('-').with_context(|| format!("expected a flag, not {word:?}"))?;
-        let flag = flag.trim_start_matches('-');
-        let with_next = || (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true"));
-        flags.push(flag.split_once('=').unwrap_or_else(with_next));
+        let (name, value) = match flag.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            // The only short flag can be joined to its value, as in `-v4`.
+            None if flag.strip_prefix('v').is_some_and(|level| level.parse::<u8>().is_ok()) => ("v", Some(&flag[1..])),
+            None => (flag, None),
+        };
+
+        let name = name.trim_start_matches('-').replace('_', "-");
+        let is_value = |next: &&str| !is_switch(&name) || parse_bool(next).is_some();
+        let value = value.or_else(|| words.next_if(is_value)).unwrap_or("true");
+        flags.push((name, value));
     }
 
     Ok(flags)
 }
 
-/// `is_shared` says whether a member has a flag of this name.
-pub fn translate(words: &[String], is_shared: impl Fn(&str) -> bool) -> anyhow::Result<Translation> {
-    let flags = split(words)?;
-    let last = |wanted: &str| flags.iter().rfind(|(name, _)| *name == wanted).map(|(_, value)| *value);
+/// `shared` says what a member's flag of this name takes, if it has one.
+pub fn translate(words: &[String], shared: impl Fn(&str) -> Option<Takes>) -> anyhow::Result<Translation> {
+    let is_switch = |name: &str| name == ALLOW_PRIVILEGED || shared(name) == Some(Takes::Boolean);
+    let flags = split(words, is_switch)?;
+    let values = |wanted: &'static str| flags.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| *value);
+    let last = |wanted| values(wanted).next_back();
     let cert_dir = Path::new(last("cert-dir").unwrap_or_default());
 
     let mut listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 6443));
@@ -60,12 +90,22 @@ pub fn translate(words: &[String], is_shared: impl Fn(&str) -> bool) -> anyhow::
         ..Translation::default()
     };
 
-    for &(name, value) in &flags {
+    feature_gates::check(values("feature-gates"))?;
+    for (name, value) in &flags {
+        let name = name.as_str();
         let invalid = || format!("--{name}: invalid value {value:?}");
+        let value = match is_switch(name).then(|| parse_bool(value).with_context(invalid)).transpose()? {
+            Some(true) => "true",
+            Some(false) => "false",
+            None => value,
+        };
+
         match (name, value) {
-            ("cert-dir" | "etcd-servers", _) | ("allow-privileged", "true") | ("insecure-port", "0") => {}
+            ("cert-dir" | "etcd-servers" | "feature-gates", _)
+            | (ALLOW_PRIVILEGED, "true")
+            | ("insecure-port", "0") => {}
             // An empty list.
-            ("feature-gates" | "runtime-config" | "enable-admission-plugins" | "disable-admission-plugins", "") => {}
+            ("runtime-config" | "enable-admission-plugins" | "disable-admission-plugins", "") => {}
             ("bind-address", _) => listen.set_ip(value.parse().with_context(invalid)?),
             ("secure-port", _) => listen.set_port(value.parse().with_context(invalid)?),
             ("advertise-address", _) => out.advertise = Some(value.parse().with_context(invalid)?),
@@ -74,7 +114,7 @@ pub fn translate(words: &[String], is_shared: impl Fn(&str) -> bool) -> anyhow::
             ("v", _) => out.is_verbose = value.parse::<u8>().with_context(invalid)? >= DEBUG_VERBOSITY,
             ("runtime-config", _) => out.apis.extend(runtime_config(value)?),
             ("service-cluster-ip-range", _) => out.member_flags.push(format!("--service-cidr={value}")),
-            _ if is_shared(name) => out.member_flags.push(format!("--{name}={value}")),
+            _ if shared(name).is_some() => out.member_flags.push(format!("--{name}={value}")),
             _ => {
                 bail!("--{name}={value} is not supported by the stand-in for kube-apiserver; remove it from the suite")
             }
@@ -96,8 +136,8 @@ fn runtime_config(list: &str) -> anyhow::Result<Vec<(String, bool)>> {
     let entry = |text: &str| {
         let (name, value) = text.trim().split_once('=').unwrap_or((text.trim(), "true"));
 
-        match (name.split_once('/'), value.parse()) {
-            (Some((group, version)), Ok(is_on)) if group != "api" && !version.contains('/') => {
+        match (name.split_once('/'), parse_bool(value)) {
+            (Some((group, version)), Some(is_on)) if group != "api" && !version.contains('/') => {
                 Ok((name.to_owned(), is_on))
             }
             _ => bail!("--runtime-config={text} is not supported by the stand-in; write GROUP/VERSION=true"),
@@ -105,4 +145,33 @@ fn runtime_config(list: &str) -> anyhow::Result<Vec<(String, bool)>> {
     };
 
     list.split(',').map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn translated(line: &str) -> Translation {
+        let words: Vec<_> = format!("--etcd-servers=x {line}").split(' ').map(str::to_owned).collect();
+        let shared = |name: &str| match name {
+            "anonymous-auth" => Some(Takes::Boolean),
+            "oidc-username-prefix" => Some(Takes::Text),
+            _ => None,
+        };
+        translate(&words, shared).unwrap()
+    }
+
+    #[test]
+    fn every_spelling_of_a_flag_means_the_same() {
+        let plain = translated("--anonymous-auth=true --oidc-username-prefix=- --v=4 --allow-privileged=true");
+        assert!(plain.is_verbose && plain.member_flags.contains(&"--oidc-username-prefix=-".to_owned()));
+
+        for line in [
+            "--anonymous_auth --oidc_username-prefix - -v4 --allow_privileged",
+            "--anonymous-auth=T --oidc-username-prefix=- -v 4  --allow-privileged=1",
+            "--anonymous-auth true --oidc-username-prefix=- -v=4 --feature_gates WatchList=t",
+        ] {
+            assert_eq!(translated(line), plain, "{line}");
+        }
+    }
 }

@@ -24,8 +24,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 pub async fn serve(words: &[String], clock: &Clock) -> anyhow::Result<()> {
     let mut url = None;
     let mut data_dir = None;
-    for (name, value) in arguments::split(words)? {
-        match name {
+    for (name, value) in arguments::split(words, |name| name == "unsafe-no-fsync")? {
+        match name.as_str() {
             "listen-client-urls" => url = Some(value),
             "data-dir" => data_dir = Some(std::path::absolute(value).context("--data-dir")?),
             // One member has no peers, and always syncs.
