@@ -17,6 +17,7 @@
 //! changed unasked.
 
 pub mod adopt;
+mod creations;
 mod decisions;
 pub mod explain;
 pub mod inputs;
@@ -33,11 +34,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Scope};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
 
+use self::creations::Creations;
 use self::decisions::render;
 use self::inputs::deletion::{self, Tombstone};
 use self::inputs::kinds::{Kind, ObjectKey};
@@ -60,8 +61,6 @@ const TERM_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/quorate-feder
 /// Pages of copies that are verified at once. A new leader lists every member, and without a bound the probes would wait
 /// behind all those pages, time out, and so make the lists start again.
 const PAGES_MAX: usize = 4;
-/// For how long after a fenced write a leader may still create a workload that runs once.
-const LEAD_PROOF_VALIDITY: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
@@ -150,8 +149,7 @@ struct Hub {
     confirmed: AtomicU64,
     /// The newest revision of the hub that this leader has seen.
     latest: AtomicU64,
-    /// When it last sent a fenced write that succeeded.
-    led_at: tokio::sync::Mutex<Instant>,
+    creations: Creations,
     restore: Mutex<Restore>,
     /// By the template's UID.
     tombstones: Mutex<BTreeMap<String, Tombstone>>,
@@ -168,8 +166,7 @@ struct Hub {
 impl Hub {
     async fn new(rest: &Client) -> Result<Self, Error> {
         let system = rest.request(&Request::get(crate::cluster::IDENTITY_PATH)).await?;
-        let led_at = rest.env().clock.now();
-        let revision = Self::write_term(rest).await?;
+        let (revision, term) = Self::write_term(rest).await?;
         let (restore, tombstones) = (Restore::load(rest, revision).await?, Tombstone::load(rest).await?);
         Ok(Self {
             rest: rest.clone(),
@@ -177,7 +174,7 @@ impl Hub {
             revision,
             confirmed: AtomicU64::new(revision),
             latest: AtomicU64::new(revision),
-            led_at: led_at.into(),
+            creations: Creations::inherit(rest, &term),
             restore: Mutex::new(restore),
             tombstones: Mutex::new(tombstones.into_iter().collect()),
             catalog: watch::Sender::default(),
@@ -188,26 +185,14 @@ impl Hub {
         })
     }
 
-    async fn write_term(rest: &Client) -> Result<u64, Error> {
+    /// Returns the revision of the write, and the ConfigMap.
+    async fn write_term(rest: &Client) -> Result<(u64, Value), Error> {
         let term = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "quorate-federation-term" },
             "data": { "nonce": rest.env().random.u64().to_string() },
         });
         let written = rest.apply(TERM_PATH, FIELD_MANAGER, &term).await?;
-        Ok(text(&written, "/metadata/resourceVersion").parse().unwrap_or_default())
-    }
-
-    /// Fails for a leader that was deposed more than [`LEAD_PROOF_VALIDITY`] ago, and was too stalled to notice.
-    async fn prove_lead(&self) -> Result<(), Error> {
-        let mut led_at = self.led_at.lock().await;
-        let now = self.rest.env().clock.now();
-        if now >= *led_at + LEAD_PROOF_VALIDITY {
-            Self::write_term(&self.rest).await?;
-            *led_at = now;
-        }
-
-        let is_valid = self.rest.env().clock.now() < *led_at + LEAD_PROOF_VALIDITY;
-        if is_valid { Ok(()) } else { Err(Error::NoAnswer("the hub's store answered too late".to_owned())) }
+        Ok((text(&written, "/metadata/resourceVersion").parse().unwrap_or_default(), written))
     }
 
     /// A copy with a later revision was written by a newer leader, or before the hub's disks were put back. A fenced
@@ -216,7 +201,7 @@ impl Hub {
         let seen = copy.marks.seen_revision;
         let known = self.latest.load(Ordering::Relaxed).max(self.restore.lock().accepted);
         if copy.hub_revision > self.confirmed.load(Ordering::Relaxed) || seen > known {
-            let present = Self::write_term(&self.rest).await?;
+            let (present, _) = Self::write_term(&self.rest).await?;
             if seen > present || copy.hub_revision > self.revision {
                 self.restore.lock().notice(seen);
             }

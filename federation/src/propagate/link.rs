@@ -299,8 +299,6 @@ pub(super) struct Copies {
     pub lookups: BTreeMap<ObjectKey, Lookup>,
     /// The copies that were scaled down within [`SCALE_DOWN_LAG`]: when last, and to how few replicas.
     pub scaled_down: BTreeMap<ObjectKey, (Instant, u32)>,
-    /// The Jobs, CronJobs and Pods whose creation got no answer, each with the time until which it may still land.
-    pub unanswered_creations: BTreeMap<ObjectKey, Instant>,
     /// The copies whose pods a quota refuses.
     pub over_quota: BTreeSet<ObjectKey>,
     /// The copies that are kept as [`Kept::Running`].

@@ -30,7 +30,6 @@ mod targets;
 mod tombstones;
 mod unplaced;
 mod unschedulable;
-mod unseen;
 mod versions;
 mod webhooks;
 
@@ -143,7 +142,6 @@ struct Index {
     skipped_webhooks: Vec<Skipped>,
     /// The Jobs, CronJobs and Pods that are changing clusters.
     handovers: BTreeSet<ObjectKey>,
-    unseen: unseen::Unseen,
 }
 
 /// The hub's objects that are neither templates nor policies.
@@ -290,7 +288,6 @@ impl Planner {
             self.inputs.hub.wake.notified().await;
         }
         self.inherit_workloads();
-        self.inherit_creations();
         self.dirty.all_policies = true;
         self.read_policies();
         self.dirty_all_namespaces();
@@ -359,7 +356,6 @@ impl Planner {
             self.review_restore();
             self.tend_rollouts();
             self.check_handovers();
-            self.check_unseen();
             self.warn_of_unplaced();
             self.release_clusters();
         }

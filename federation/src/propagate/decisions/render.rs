@@ -112,11 +112,7 @@ pub(crate) struct Adaptation {
     pub is_awaited: bool,
     /// No move is stored, so an object that would lose replicas is not adopted.
     pub defers_takeover: bool,
-    /// A Job, CronJob or Pod that no other cluster may have.
-    pub runs_once: bool,
-    /// A former leader's creation of it may still land elsewhere. Its old copy stays meanwhile.
-    pub awaits_creation: bool,
-    /// Its old copy may still run, so the member only validates this one.
+    /// A Job, CronJob or Pod whose old copy may still run, so the member only validates this one.
     pub has_old_copy: bool,
     /// An at-most-one workload that still runs elsewhere without a Lease.
     pub has_unfenced_copy: bool,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::defaults::{self, Defaulted, Table};
 use super::deletion::{self, Tombstone};
 use super::kinds::{EXPORT, Kind, ObjectKey, of_kind, within};
-use super::template::{SENT_TO, Template};
+use super::template::Template;
 use crate::client::text;
 use crate::placement::is_system_namespace;
 use crate::propagate::Hub;
@@ -24,8 +24,6 @@ pub(crate) struct Stored {
     pub defaulted: Defaulted,
     pub status: Arc<Value>,
     pub resource_version: Arc<str>,
-    /// See [`SENT_TO`].
-    sent_to: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -113,13 +111,6 @@ impl Store {
 
     pub(crate) fn templates_of(&self, namespace: &str, kind: &str) -> Vec<Arc<Template>> {
         of_kind(&self.shared.objects.lock(), namespace, kind).map(|(_, stored)| Arc::clone(&stored.template)).collect()
-    }
-
-    /// The cluster of each unfinished template that has a [`SENT_TO`].
-    pub(crate) fn sent(&self) -> BTreeMap<ObjectKey, Arc<str>> {
-        let objects = self.shared.objects.lock();
-        let unfinished = objects.iter().filter(|(_, stored)| !stored.template.finished);
-        unfinished.filter_map(|(key, stored)| Some((key.clone(), stored.sent_to.clone()?))).collect()
     }
 
     /// Every namespace that can be placed, and "" for the cluster-scoped objects.
@@ -217,7 +208,6 @@ impl Shared {
         let stored = parsed.ok().flatten().map(|(template, defaulted)| Stored {
             template: Arc::new(template),
             defaulted,
-            sent_to: object["metadata"]["annotations"][SENT_TO].as_str().map(Arc::from),
             resource_version: text(&object, "/metadata/resourceVersion").into(),
             status: Arc::new(if kind.merges_status || &*kind.id == EXPORT {
                 object["status"].take()

@@ -17,10 +17,8 @@ pub(crate) const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 /// Labels that the hub's API server generated.
 const GENERATED_LABELS: [&str; 3] =
     ["controller-uid", "batch.kubernetes.io/controller-uid", "kubernetes.io/metadata.name"];
-/// On the template of a workload that runs once: the cluster in which the hub has last begun to create it.
-pub(crate) const SENT_TO: &str = "federation.quorate.io/sent-to";
-const HUB_ANNOTATIONS: [&str; 3] =
-    ["kubectl.kubernetes.io/last-applied-configuration", "deployment.kubernetes.io/revision", SENT_TO];
+const HUB_ANNOTATIONS: [&str; 2] =
+    ["kubectl.kubernetes.io/last-applied-configuration", "deployment.kubernetes.io/revision"];
 
 // With `Eq`, an `Arc` compares its address before its content.
 #[derive(Debug, PartialEq, Eq)]

@@ -45,7 +45,7 @@ impl Peer {
     fn has_old_copy(&self, key: &ObjectKey, if_unread: bool) -> bool {
         let copies = self.link.copies.lock();
         match copies.entries.get(key).map(Box::as_ref) {
-            _ if copies.unanswered_creations.contains_key(key) => true,
+            _ if self.link.hub.creations.may_land(key, &self.link.name) => true,
             Some(Entry { copy: Some(copy), want: Want::Keep(_), .. }) => has_pods(copy),
             // Without a copy, its creation may be under way.
             Some(entry) if entry.copy.is_some() || entry.busy || entry.target().is_some() => true,
@@ -118,10 +118,6 @@ impl Inputs {
         // The old copy gets no updates, so only its removal suspends it.
         let waits =
             target.template.body["spec"]["suspend"] != true && !quorate_env::bugs::happens("job-starts-beside-old");
-        let is_awaited = |name: &str| name != home && !old.iter().any(|(own, it)| *own == name && is_given_up(own, it));
-        let is_unseen = self.index.unseen.cluster_of(key).is_some_and(is_awaited);
-        target.adaptation.runs_once = true;
-        target.adaptation.awaits_creation = waits && is_unseen;
         target.adaptation.has_old_copy = waits && old.iter().any(|(name, it)| !is_given_up(name, it));
 
         let new = self.peers.get(home).filter(|peer| peer.runs(&target.template));
@@ -129,7 +125,7 @@ impl Inputs {
         let is_replacement = (record.divided || policy.spec.count().is_some()) && !is_duplicated;
         wanted.is_handed_over = is_replacement && new.is_some_and(Peer::is_writable);
         wanted.runs_once = is_replacement || new.is_none();
-        is_unseen || !old.is_empty()
+        !old.is_empty()
     }
 
     /// An at-most-one copy is not written while one that no Lease stops runs in another cluster. Returns
@@ -164,11 +160,7 @@ impl Planner {
 
     /// No event marks the end of the wait for an unreachable cluster, or for a creation without an answer.
     pub(super) fn check_handovers(&mut self) {
-        let now = self.inputs.hub.rest.env().clock.now();
-        for peer in self.inputs.peers.values() {
-            let creations = &mut peer.link.copies.lock().unanswered_creations;
-            self.dirty.objects.extend(creations.extract_if(.., |_, until| *until <= now).map(|(key, _)| key));
-        }
+        self.dirty.objects.extend(self.inputs.hub.creations.expire());
 
         if self.inputs.peers.values().any(|peer| peer.member.reach == Reach::Unreachable) {
             self.dirty.objects.extend(self.inputs.index.handovers.iter().cloned());

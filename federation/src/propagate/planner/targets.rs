@@ -268,7 +268,7 @@ impl Planner {
             wanted.untouched.extend(self.inputs.unidentified(record, key));
         }
         self.inputs.date_rights(key, &mut wanted);
-        let has_old_copy = winner.is_some_and(|unit| {
+        let has_old_copy = placer.is_some_and(|unit| {
             self.inputs.hand_over(key, unit, &mut wanted) || self.inputs.await_unfenced(key, unit, &mut wanted)
         });
         let definition = self.inputs.kind_of(key).and_then(|kind| kind.definition.clone());

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_env::clock::Instant;
 use quorate_env::contain::contain_async;
 use serde_json::{Value, json};
 
@@ -23,7 +22,7 @@ use crate::client::{Error, Request, text};
 use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::kinds::{Kind, ObjectKey, is_indivisible, within};
 use crate::propagate::inputs::marks::{self, Origin};
-use crate::propagate::inputs::template::{SENT_TO, Template, remove};
+use crate::propagate::inputs::template::remove;
 use crate::propagate::link::{Entry, HANDOVER_MANAGER, Link, ON_STANDBY, Observed, Step, Surplus, Want, digest};
 use crate::propagate::status::report::{DRIFTED, State};
 use crate::propagate::{FIELD_MANAGER, Hub};
@@ -34,8 +33,6 @@ pub(crate) const RETRY_MAX: Duration = Duration::from_secs(10);
 const RETRY_JITTER: f64 = 0.5;
 /// How often a conflict or a lost connection is retried before it is reported.
 const QUIET_FAILURES: u32 = 4;
-/// For how long an API server works on a request.
-pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_mins(1);
 /// An apply ignores its resourceVersion if it creates the object. No object has this one, so it can do nothing else.
 const ONLY_CREATE: &str = "1";
 
@@ -124,34 +121,19 @@ impl Task {
                 entry.unanswered = version;
             }
         };
-        let may_start = self.copy.is_none() && is_indivisible(&self.key.kind);
-        if may_start {
-            link.hub.prove_lead().await?;
+        if self.copy.is_none() && is_indivisible(&self.key.kind) {
+            note(None);
+            return link.hub.creations.send((self.key.clone(), link.name.to_string()), write).await;
         }
         note(self.copy.as_ref().map(|copy| copy.resource_version.clone()));
-        let may_land_until = link.rest.env().clock.now() + MEMBER_TIMEOUT;
-        let earlier = may_start.then(|| self.note_creation(link, Some(may_land_until)));
 
         let result = write.await;
         match &result {
             Ok(_) => note(None),
             Err(error) if error.is_refused() => note(self.unanswered.clone()),
-            Err(_) => return result,
-        }
-        // An earlier creation without an answer can still land once this copy is gone.
-        if let Some(earlier) = earlier {
-            self.note_creation(link, earlier);
+            Err(_) => {}
         }
         result
-    }
-
-    /// Returns what was noted before.
-    fn note_creation(&self, link: &Link, may_land_until: Option<Instant>) -> Option<Instant> {
-        let creations = &mut link.copies.lock().unanswered_creations;
-        match may_land_until {
-            Some(until) => creations.insert(self.key.clone(), until),
-            None => creations.remove(&self.key),
-        }
     }
 }
 
@@ -247,7 +229,7 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
             if copy.marks.is_guarded && (copy.terminating || task.want != Want::Leave(Step::Remove)) =>
         {
             if let Err(error) = Box::pin(guard::lift(link, task, &copy)).await {
-                return refusal(error, guard::NEXT_STEP);
+                return refusal(error, "let the member accept the removal of the hub's finalizer");
             }
             let state = if target.is_some() { State::Pending } else { State::DeletionPending };
             Ok(Done::Unsettled(state, String::new()))
@@ -370,7 +352,9 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     }
     // A suspended copy would not do: when it is resumed, it repeats the last Job that the old copy has started.
     if target.adaptation.has_old_copy && task.would_start() {
+        // The old copy goes on this evidence that the new one can be created.
         validate(link, path, &body).await?;
+        link.hub.creations.store(None).await?;
         return Ok(Done::Unsettled(State::Pending, ON_STANDBY.to_owned()));
     }
 
@@ -432,13 +416,10 @@ async fn send(
         Box::pin(takeover::free_removed_fields(link, task, &mut body, path)).await?;
     } else {
         body["metadata"]["resourceVersion"] = json!(ONLY_CREATE);
-        if target.adaptation.runs_once {
-            announce(link, &target.template).await?;
-        }
     }
     if task.is_in_doubt() && copy.is_some_and(|it| it.marks.seen_revision >= link.hub.latest.load(Ordering::Relaxed)) {
         // A new revision in the annotations makes this write a change, which fails the earlier one's precondition.
-        link.hub.latest.fetch_max(Hub::write_term(&link.hub.rest).await?, Ordering::Relaxed);
+        link.hub.latest.fetch_max(Hub::write_term(&link.hub.rest).await?.0, Ordering::Relaxed);
     }
     let annotations = &mut body["metadata"]["annotations"];
     annotations[render::REVISION] = json!(link.hub.revision.to_string());
@@ -456,13 +437,6 @@ async fn send(
         return task.send(link, link.rest.request(&request(&body))).await;
     }
     result
-}
-
-/// Tells the next leader where a creation may land.
-async fn announce(link: &Link, template: &Template) -> Result<(), Error> {
-    let path = format!("{}?fieldManager={FIELD_MANAGER}", template.kind.path(&template.key));
-    let patch = json!({"metadata": {"uid": template.uid, "annotations": {SENT_TO: link.name}}});
-    link.hub.rest.patch(&path, &patch).await.map(drop)
 }
 
 /// The pointer of the replicas, if an autoscaler in the member sets them. A HorizontalPodAutoscaler does not scale up

@@ -37,7 +37,7 @@ async fn a_cron_job_stays_in_its_old_cluster_alone_while_its_move_is_blocked() {
         lab.drained.insert("eu");
         lab.pass(LONG).await;
         lab.depose();
-        lab.pass(LONG).await;
+        lab.settle().await;
         assert!(lab.us.history().iter().all(|(plural, _)| plural != "cronjobs"));
         assert_eq!(lab.summary("eu"), "DeletionPending: waits for deployment.apps/web in us (0 of 1 ready)");
         assert_eq!(

@@ -1,8 +1,8 @@
 //! Writes that reach a member cluster after the hub has stopped waiting for them, under one leader or under the next.
 
+use super::rollouts::{field, set_image, staged, succeed};
 use super::*;
 use crate::propagate::inputs::restore::LATE_WRITES;
-use crate::propagate::inputs::template::SENT_TO;
 use crate::propagate::writes::write::RETRY_MAX;
 
 #[tokio::test(start_paused = true)]
@@ -206,28 +206,58 @@ async fn a_job_that_a_former_leader_has_created_twice_moves_only_when_neither_cr
     let _delayed = lab.eu.resume_writes();
     lab.settle().await;
     assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
-    assert_eq!(lab.eu.get("jobs", "shop", "once").unwrap()["metadata"]["annotations"][SENT_TO], Value::Null);
 
     lab.depose();
     lab.place("shop", only("us")).await;
-    assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
+    // The leader after the next knows of it too.
+    lab.depose();
+    lab.settle().await;
+    assert_eq!(lab.copies("jobs", "once")[1], None);
     lab.pass(LONG).await;
     assert_eq!(lab.copies("jobs", "once"), [None, Some(1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_creates_no_job_while_it_cannot_prove_its_term_or_note_the_cluster() {
-    for refused in ["configmaps", "jobs"] {
-        let mut lab = Lab::new();
-        lab.place("shop", only("eu")).await;
-        lab.hub.refuse_writes(Some(refused));
-        create(&lab.hub, "Job", "once", json!({}));
-        lab.settle().await;
-        assert_eq!(lab.copies("jobs", "once"), [None; 2], "{refused}");
+async fn a_leader_that_cannot_store_its_creations_neither_starts_a_job_nor_takes_one_away() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Job", "old", json!({}));
+    lab.place("shop", only("eu")).await;
+    lab.hub.refuse_writes(Some("configmaps"));
+    create(&lab.hub, "Job", "new", json!({}));
+    lab.settle().await;
+    lab.place("shop", only("us")).await;
+    assert_eq!([lab.copies("jobs", "old"), lab.copies("jobs", "new")], [[Some(1), None], [None; 2]]);
 
-        lab.hub.refuse_writes(None);
-        lab.settle().await;
-        assert_eq!(lab.copies("jobs", "once"), [Some(1), None]);
+    lab.hub.refuse_writes(None);
+    lab.pass(LONG).await;
+    assert_eq!([lab.copies("jobs", "old"), lab.copies("jobs", "new")], [[None, Some(1)]; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_that_only_a_revision_holds_comes_back_and_runs_in_one_cluster() {
+    for is_replaced in [false, true] {
+        let mut lab = Lab::new();
+        create(&lab.hub, "CronJob", "report", json!({"schedule": "@hourly"}));
+        set_image(&lab, "web", "v1");
+        lab.place("shop", with(staged(json!({})), "clusters", only("eu")["clusters"].take())).await;
+        succeed(&mut lab, &["web"]).await;
+
+        lab.hub.set("cronjobs", "shop", "report", None);
+        if is_replaced {
+            create(&lab.hub, "CronJob", "report", json!({"schedule": "@daily"}));
+        }
+        set_image(&lab, "web", "bad");
+        lab.pass(LONG).await;
+        assert_eq!(field(&lab, "cronjobs", "report", "/spec/schedule"), json!(["@hourly", null]), "{is_replaced}");
+
+        lab.eu.refuse_writes(Some("cronjobs"));
+        lab.hub.patch("placements", "shop", "shop", &json!({ "spec": only("us") }));
+        succeed(&mut lab, &["web"]).await;
+        assert_eq!(lab.copies("cronjobs", "report"), [Some(1), None], "{is_replaced}");
+
+        lab.eu.refuse_writes(None);
+        succeed(&mut lab, &["web"]).await;
+        assert_eq!(lab.copies("cronjobs", "report"), [None, Some(1)], "{is_replaced}");
     }
 }
 

@@ -13,9 +13,6 @@ use crate::propagate::inputs::deletion::{Options, Propagation};
 use crate::propagate::inputs::marks::CLAIMS_FINALIZER;
 use crate::propagate::link::{Link, Observed};
 
-pub(super) const NEXT_STEP: &str =
-    "the hub deletes it under a finalizer, so let the member accept that change, or delete the copy there";
-
 /// The watch then shows the terminating copy, and its next task calls [`lift`].
 pub(super) async fn delete(link: &Link, task: &Task, copy: &Observed) -> Result<(), Error> {
     let mut version = copy.resource_version.to_string();

@@ -44,7 +44,9 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
         }
         Step::Remove if task.kind.definition.is_some() => {
             if let Err(error) = Box::pin(guard::delete(link, task, copy)).await {
-                return refusal(error, guard::NEXT_STEP);
+                let step =
+                    "the hub deletes it under a finalizer, so let the member accept that, or delete the copy there";
+                return refusal(error, step);
             }
         }
         Step::Remove => delete(link, task, copy, Options::default()).await?,

@@ -31,13 +31,8 @@ pub(super) async fn awaited(link: &Link, task: &Task, target: &Target) -> Result
             return Ok(Some(format!("waits for serviceaccount/{account}; place it in this cluster")));
         }
     }
-    if target.adaptation.has_unfenced_copy {
-        return Ok(Some(
-            "gets a Lease once its copy from before at-most-one is gone from the other cluster".to_owned(),
-        ));
-    }
-    let message = || "waits until a minute after the hub's change of leader, so that it does not run twice".to_owned();
-    Ok((target.adaptation.awaits_creation && task.would_start()).then(message))
+    let message = || "gets a Lease once its copy from before at-most-one is gone from the other cluster".to_owned();
+    Ok(target.adaptation.has_unfenced_copy.then(message))
 }
 
 /// A limit of the namespace that does not hold in the member. A workload that only grows has the others beside it.
