@@ -43,6 +43,18 @@ def application_faults():
     assert any("httpd" in line for line in faults[-1]["excerpt"]), faults[-1]
 
 
+def an_outside_database_loses_writes_only_without_fsync():
+    build_images("redis")
+    scenario(EXAMPLES / "outside-database.yaml", 0)
+    text = (EXAMPLES / "outside-database.yaml").read_text() + f"directory: {EXAMPLES}\n"
+    with tempfile.TemporaryDirectory() as name:
+        file = Path(name, "s.yaml")
+        file.write_text(text.replace("--appendfsync, always", '--appendfsync, "no"'))
+        assert "FAIL  no acknowledged write" in scenario(file, 1)
+        file.write_text(text.replace("image: redis:7", "image: redis:1"))
+        assert "s.yaml:8: image redis:1 is in no archive" in scenario(file, 1)
+
+
 def redis_loses_writes_only_without_its_log():
     build_images("redis")
     scenario(EXAMPLES / "redis.yaml", 0)
@@ -82,6 +94,7 @@ run_tests(
     hub_faults,
     application_faults,
     redis_loses_writes_only_without_its_log,
+    an_outside_database_loses_writes_only_without_fsync,
     an_interrupted_run_cleans_up,
     clean_removes_a_killed_run,
 )

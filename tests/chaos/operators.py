@@ -211,6 +211,31 @@ def interrupted():
         wait("the end of the cluster and the operator", lambda: not processes_in(folder))
 
 
+def continued():
+    """A killed exploration goes on where it stopped, unless the operator has changed. Only the whole passes."""
+    with sample() as folder, tempfile.TemporaryDirectory() as scratch:
+        words, progress = ["explore", "lifecycle.yaml", BUDGET, "--faults=killOperator"], folder / "findings/progress.jsonl"
+        process = start(*words, "--jobs=2", cwd=folder, env=os.environ | {"TMPDIR": scratch})
+        wait("three trials", lambda: progress.exists() and progress.read_text().count('"trial"') >= 3)
+        process.kill()
+        finish(process, -signal.SIGKILL)
+        wait("the end of its trials", lambda: not processes_in(folder))
+        done = progress.read_text().count('"trial"')
+
+        program = folder / "database-operator"
+        built = program.read_bytes()
+        program.write_bytes(built + b"\0")
+        assert "lifecycle.yaml:2: ./database-operator has changed" in chaos(folder, 1, *words, "--continue")["the run completes"]
+        program.write_bytes(built)
+
+        output = finish(start(*words, "--continue", cwd=folder), 0)
+        total = int(re.search(r"PASS  faults are explored: (\d+) of \1 trials", output)[1])
+        assert f"trials left for this run: {total - done}\n" in output and not progress.exists(), output
+
+        assert chaos(folder, 0, *words, "--part=1/3") == {}
+        assert re.search(rf'<skipped message="incomplete: (\d+) of {total} .* part 1/3 has \1 ', (folder / "report.xml").read_text())
+
+
 def without_root():
     with sample() as folder:
         for program in [CHAOS, CHAOS.with_name("quorate")]:
@@ -273,4 +298,4 @@ def correct_operator():
         assert "bootstrap-token" not in (folder / "report.xml").read_text()
 
 
-run_tests(local_webhook, bad_input, interrupted, without_root, in_pods, page, seeded_bugs, correct_operator)
+run_tests(local_webhook, bad_input, interrupted, continued, without_root, in_pods, page, seeded_bugs, correct_operator)

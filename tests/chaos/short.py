@@ -29,12 +29,14 @@ def too_strict():
     with tempfile.TemporaryDirectory() as folder:
         output = scenario(HERE / "too-strict.yaml", 1, "--report", f"{folder}/report.xml")
         cases = ElementTree.parse(f"{folder}/report.xml").findall("testsuite/testcase")
-    assert [(case.get("name"), case.find("failure") is None) for case in cases] == [
-        ("the run completes", False),
-        ("no acknowledged write is lost", True),
-        ("writes: requests are good again within 1ms", False),
-        ("fault 1 takes effect: pause leader for 600s", True),
+    assert [(case.get("name"), case[0].tag) for case in cases] == [
+        ("the run completes", "failure"),
+        ("no acknowledged write is lost", "system-out"),
+        ("writes: requests are good again within 1ms", "failure"),
+        ("fault 1 takes effect: pause leader for 600s", "skipped"),
+        ("fault 2 takes effect: kill follower for 1s", "skipped"),
     ], output
+    assert "CUT SHORT  fault 1" in output and "NOT INJECTED  fault 2" in output and "had not recovered" not in cases[0][0].text, output
     assert 'stopping: "writes: requests are good again within 1ms" has failed' in output, output
     assert output.endswith("violations: 2\n"), output
 

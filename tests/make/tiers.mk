@@ -39,7 +39,7 @@ robustness: root programs
 scenarios-examples: root build
 	images/build $(IMAGES) pause probe busybox nginx redis
 	mkdir -p $(TARGET)/scenarios
-	for name in leader-loss half-broken-leader split-brain node-loss zone-loss cluster-loss redis power-cut; do \
+	for name in leader-loss half-broken-leader split-brain node-loss zone-loss cluster-loss redis outside-database power-cut; do \
 	  $(BUILT)/quorate-chaos scenario examples/chaos/$$name.yaml --report $(TARGET)/scenarios/$$name.html || exit; \
 	done
 	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \

@@ -2,7 +2,8 @@
 
 PROGRAMS is the folder that tests/peers/cloud/build prints. Each of three zones has a member, a node, an operator, an instance on
 the cloud's disks, and a client. The lost zone keeps running behind a partition, so its client could still get a write acknowledged
-that the other zones lack. LOSSES is the number of losses. The first one also takes the leading member and the leading operator.
+that the other zones lack. LOSSES is the number of losses. The first one also takes the leading member and the leading operator,
+and every second one takes neither.
 """
 
 import json
@@ -126,6 +127,20 @@ def await_writes(nodes: list[Instance]) -> None:
         eventually(f"the client of zone {node.zone} writes", lambda node=node: writes(node, "--tail=1")[0].acknowledged > start)
 
 
+def move_from_leaders(primary: str) -> str:
+    """Switches over to an instance in a zone without the leading member or operator, and returns it."""
+    leading = {leading_member(), leading_operator()}
+    pods = [pod for pod in json.loads(kubectl("get", "pods", "-l", "cnpg.io/podRole=instance", "-o", "json"))["items"] if pod["spec"]["nodeName"] not in leading]
+    names = [pod["metadata"]["name"] for pod in pods]
+    if primary in names:
+        return primary
+
+    status = {"targetPrimary": names[0], "phase": "Switchover in progress"}
+    kubectl("patch", "clusters.postgresql.cnpg.io/db", "--subresource=status", "--type=merge", "-p", json.dumps({"status": status}))
+    cloudnative_pg.slowly("the switchover ends", lambda: await_healthy("db") == names[0])
+    return names[0]
+
+
 def lose_primary(nodes: list[Instance], primary: str) -> float:
     """Returns the seconds until the other zones write again."""
     pod = get(f"pod/{primary}")
@@ -157,7 +172,9 @@ def main(router: Host, quorate: str, programs: Path) -> None:
 
     times = []
     primary = await_healthy("db")
-    for _ in range(LOSSES):
+    for loss in range(LOSSES):
+        if loss % 2:
+            primary = move_from_leaders(primary)
         await_writes(nodes)
         times.append(lose_primary(nodes, primary))
         primary = await_healthy("db")

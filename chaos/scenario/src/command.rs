@@ -78,6 +78,9 @@ pub struct ScenarioFlags {
     /// For `explore`: write the operator's writes and the objects after each step.
     #[arg(long, hide = true, conflicts_with = "kubeconfig")]
     trace: Option<PathBuf>,
+    /// For `explore`: the objects that show that a step is over.
+    #[arg(long, hide = true, requires = "trace")]
+    baseline: Option<PathBuf>,
 }
 
 impl ScenarioFlags {
@@ -124,10 +127,15 @@ impl ScenarioFlags {
         self.report.iter().try_for_each(|path| report::check_path(path))?;
 
         let run_id = Random::from_os().suffix(RUN_ID_LENGTH);
-        match &self.kubeconfig {
-            Some(kubeconfig) => self.run_existing(input, kubeconfig, &plan, &run_id),
-            None => self.run_own(input, &plan, &run_id),
+        let mut outcome = match &self.kubeconfig {
+            Some(kubeconfig) => self.run_existing(input, kubeconfig, &plan, &run_id)?,
+            None => self.run_own(input, &plan, &run_id)?,
+        };
+
+        if let Some(outcome) = &mut outcome {
+            outcome.recording.note_not_injected(plan::faults(&plan));
         }
+        Ok(outcome)
     }
 
     fn run_own(&self, input: &Input, plan: &[Step], run_id: &str) -> Result<Option<Outcome>> {
@@ -149,7 +157,9 @@ impl ScenarioFlags {
         }
         announce(scenario, plan);
         if let Some(topology) = &scenario.topology {
-            let machines = topology.value.machines.iter().map(|machine| format!("{} ({})", machine.name, machine.zone));
+            let machines = topology.value.machines.iter().map(|machine| {
+                format!("{} ({})", machine.name, machine.host.as_ref().map_or(&machine.zone, |host| &host.name))
+            });
             say(format_args!("machines: {}", machines.collect::<Vec<_>>().join(", ")));
         }
         if self.dry_run {
@@ -164,7 +174,9 @@ impl ScenarioFlags {
             version.with_context(|| format!("{} does not run; name a `quorate` binary", path.display()))?;
         }
         let is_trial = self.trace.is_some();
-        Ok(Some(Own { scenario, plan, run_id, folder, manifests, programs, keep: self.keep, is_trial }.run()))
+        let baseline = self.baseline.as_ref().map(|path| anyhow::Ok(serde_json::from_slice(&std::fs::read(path)?)?));
+        let baseline = baseline.transpose()?;
+        Ok(Some(Own { scenario, plan, run_id, folder, manifests, programs, keep: self.keep, is_trial, baseline }.run()))
     }
 
     fn run_existing(&self, input: &Input, kubeconfig: &Path, plan: &[Step], run_id: &str) -> Result<Option<Outcome>> {
@@ -255,7 +267,7 @@ pub(crate) fn check_machine(scenario: &Scenario, topology: &Topology, runs_conta
         "building a topology needs root; run this with sudo, or only check it with --dry-run"
     );
     let mut needed = vec![("ip", "iproute2"), ("nsenter", "util-linux"), ("pgrep", "procps")];
-    if runs_containers && topology.machines.iter().any(|machine| machine.role == Role::Node) {
+    if runs_containers && topology.machines.iter().any(|machine| machine.role != Role::Member) {
         needed.extend([("containerd", "containerd"), ("runc", "runc"), ("nft", "nftables")]);
     }
     if !testbed::exposed(scenario, topology, testbed::needs_disk).is_empty() {

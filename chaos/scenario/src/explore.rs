@@ -1,17 +1,24 @@
 //! `quorate-chaos explore`: tries each API fault at each of an operator's writes, and reports what then ends differently.
 //!
-//! Flow: two clean runs → `trial` lists the candidates → `runner` runs each → `compare` → `search` confirms and shrinks.
+//! Flow: two clean runs → `trial` lists the candidates → `runner` runs each → `compare` → `search` confirms and shrinks
+//! → `findings` and `journal` keep the results → `coverage` says how complete they are.
 //! Every trial is an ordinary scenario, so a finding's file is exactly what has been run.
 
+pub(crate) mod baseline;
 mod compare;
+mod coverage;
+mod findings;
+mod journal;
 mod runner;
 mod search;
+mod subject;
 #[cfg(test)]
 mod tests;
 mod trial;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -19,14 +26,20 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use parking_lot::Mutex;
 use quorate_env::Clock;
+use quorate_env::clock::Instant;
 use quorate_lab::interrupt;
 use quorate_lab::programs::quorate_binary;
 use serde_json::json;
 
+use self::coverage::Part;
+use self::findings::Findings;
+use self::journal::{Entry, Journal};
 use self::runner::{Run, Runner};
-use self::search::{Finding, Search};
+use self::search::{Search, Suspicion};
+use self::subject::Subject;
 use self::trial::{Position, Trial};
 use crate::command;
+use crate::heartbeat::{Heartbeat, doing};
 use crate::input::Input;
 use crate::local::Scratch;
 use crate::report::{self, Report};
@@ -40,12 +53,10 @@ use crate::verdict::{Kind, Verdict};
 use crate::world::{on_each, say};
 use crate::yaml::{self, Checked, Typed, refuse};
 
-/// The share of the budget after which no trial begins. The rest is for confirming and shrinking.
-const SEARCH_SHARE: f64 = 0.7;
+/// The share of the budget after which no trial begins, once there is a finding to shrink.
+const SEARCH_SHARE: f64 = 0.8;
 const MAX_DEFAULT_JOBS: usize = 8;
 const MAX_SET_UP_ERRORS: usize = 3;
-const TRIALS_PER_PROGRESS_LINE: usize = 20;
-const MAX_FILE_STEM: usize = 120;
 
 #[derive(Debug, Args)]
 pub struct ExploreFlags {
@@ -54,6 +65,12 @@ pub struct ExploreFlags {
     /// How long to explore. The likeliest faults are tried first.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     budget: Duration,
+    /// Go on with the trials that an earlier run with the same --out has left.
+    #[arg(long = "continue")]
+    continues: bool,
+    /// Run only this share of the trials, as in 2/3, so that several jobs can divide them.
+    #[arg(long, value_name = "K/N", default_value = "1/1")]
+    part: Part,
     /// How many trials run at once [default: two for each CPU, at most 8; one with a topology or `webhookPort`].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
@@ -108,7 +125,11 @@ impl ExploreFlags {
         self.check_outputs()?;
         let binary = command::program(&self.binary.clone().map_or_else(quorate_binary, Ok)?)?;
 
+        let journal_path = self.out.join(self.part.journal());
+        let entries = self.earlier_entries(input, &journal_path)?;
+
         interrupt::watch()?;
+        let _heartbeat = Heartbeat::start("running the steps without faults");
         let scratch = Scratch::create(false)?;
         let begun = Clock::real().now();
         let runner = Runner {
@@ -125,26 +146,55 @@ impl ExploreFlags {
         let clean = clean_runs(input, &runner, jobs)?;
         let trials = self.trials(&tasks, &clean[0], Clock::real().now() - begun)?;
 
+        let journal = Journal::create(&journal_path, entries)?;
+        let known = journal.results().findings.into_keys();
         let search = Search {
             runner: &runner,
             clean: [&clean[0], &clean[1]],
             ignored: &self.ignore,
             converge_within: self.converge_within,
-            progress: Mutex::default(),
+            journal: &journal,
+            findings: &Findings { input, tasks: &tasks, out: &self.out, files: Mutex::default() },
+            suspicions: Mutex::new(known.map(|title| (title, Arc::new(Suspicion::ConfirmedEarlier.into()))).collect()),
         };
-        let last_start = begun + self.budget.mul_f64(SEARCH_SHARE);
-        in_parallel(jobs, &trials, |index, trial| {
-            let is_broken = search.progress.lock().errors.len() >= MAX_SET_UP_ERRORS;
-            if is_broken || Clock::real().now() > last_start || !runner.has_time() {
+
+        let errors = self.search(&search, &trials, jobs, begun + self.budget.mul_f64(SEARCH_SHARE))?;
+        self.conclude(&search, &trials, jobs, errors)
+    }
+
+    /// What the journal of this run begins with.
+    fn earlier_entries(&self, input: &Input, journal: &Path) -> Result<Vec<Entry>> {
+        let version = env!("CARGO_PKG_VERSION");
+        let settings = format!("{version} --converge-within {:?} --ignore {:?}", self.converge_within, self.ignore);
+        let subject = Subject::of(input, settings)?;
+
+        let entries = if self.continues { Journal::read(journal)? } else { Vec::new() };
+        let Some(Entry::Subject(earlier)) = entries.first() else { return Ok(vec![Entry::Subject(subject)]) };
+        subject.check_continues(earlier, input)?;
+        Ok(entries)
+    }
+
+    /// Returns why trials could not run.
+    fn search(&self, search: &Search<'_>, trials: &[Trial], jobs: usize, shrink_from: Instant) -> Result<Vec<String>> {
+        let earlier = search.journal.results();
+        let left: Vec<_> =
+            trials.iter().filter(|it| self.part.has(it) && !earlier.trials.contains_key(&it.name())).collect();
+        say(format_args!("trials left for this run: {}", left.len()));
+
+        let errors = Mutex::new(Vec::new());
+        let must_shrink =
+            || Clock::real().now() > shrink_from && search.journal.results().findings.len() > earlier.findings.len();
+        in_parallel(jobs, &left, |index, trial| {
+            if errors.lock().len() >= MAX_SET_UP_ERRORS || !search.runner.has_time() || must_shrink() {
                 return;
             }
-            if (index + 1) % TRIALS_PER_PROGRESS_LINE == 0 {
-                say(format_args!("trial {} of {}", index + 1, trials.len()));
-            }
-            search.examine(trial);
-        })?;
 
-        self.conclude(input, &search, jobs, trials.len())
+            doing(format_args!("at trial {} of {}", index + 1, left.len()));
+            if let Err(error) = search.examine(trial) {
+                errors.lock().push(format!("{error:#}"));
+            }
+        })?;
+        Ok(errors.into_inner())
     }
 
     fn check_outputs(&self) -> Result<()> {
@@ -180,66 +230,40 @@ impl ExploreFlags {
         Ok(trials)
     }
 
-    fn conclude(&self, input: &Input, search: &Search<'_>, jobs: usize, planned: usize) -> Result<Outcome> {
-        let progress = std::mem::take(&mut *search.progress.lock());
-        let mut outcome = Outcome { errors: progress.errors, ..Outcome::default() };
+    fn conclude(&self, search: &Search<'_>, trials: &[Trial], jobs: usize, errors: Vec<String>) -> Result<Outcome> {
+        let mut outcome = Outcome { errors, ..Outcome::default() };
+        let failure = |title, detail| Verdict::new(Kind::Expectation, title, false, detail);
 
-        let mut findings = Vec::new();
-        let mut notes = vec![format!(
-            "{} of {planned} trials ran, and the fault took effect in {}",
-            progress.tried, progress.effective
-        )];
-        notes.extend((progress.tried < planned).then(|| "raise --budget for the rest".to_owned()));
-        for (line, error) in &progress.unexplained {
-            notes.push(format!("the step on line {line} failed in a trial whose fault had no effect: {error}"));
-        }
-        for (title, suspicion) in &progress.suspicions {
-            let suspicion = suspicion.lock();
-            match (&suspicion.finding, &suspicion.error) {
-                (Some(finding), _) => findings.push(finding.clone()),
-                (None, Some(error)) => outcome.errors.push(format!("seen, but not checked: {title}: {error}")),
-                (None, None) => notes.push(format!("seen, but repaired in time or not reproduced: {title}")),
-            }
-        }
-        outcome.verdicts.push(verdict("faults are explored", progress.effective > 0, notes.join("; ")));
-
-        if !findings.is_empty() {
-            say(format_args!("shrinking findings: {}", findings.len()));
-        }
-        let mut stems = BTreeSet::new();
-        for finding in in_parallel(jobs, &findings, |_, finding| search.shrink(finding))? {
-            // The user may keep an earlier finding as a regression test.
-            let file = loop {
-                let file = self.out.join(format!("{}.yaml", file_stem(&finding.title, &mut stems)));
-                if file.symlink_metadata().is_err() {
-                    break file;
+        let mut confirmed = Vec::new();
+        let mut unchecked = Vec::new();
+        for suspicion in std::mem::take(&mut *search.suspicions.lock()).into_values() {
+            match std::mem::take(&mut *suspicion.lock()) {
+                Suspicion::Confirmed(finding) => confirmed.push(finding),
+                Suspicion::Unchecked(candidate, why) => {
+                    let detail = search.findings.write(&candidate).unwrap_or_else(|error| format!("{error:#}"));
+                    unchecked.push(failure(
+                        format!("seen, but not checked: {}", candidate.title),
+                        format!("{why}; {detail}"),
+                    ));
                 }
-            };
-            if let Err(error) = self.write(input, search.runner.tasks, &finding, &file) {
-                outcome.errors.push(format!("cannot write {}: {error:#}", file.display()));
+                Suspicion::Dismissed | Suspicion::ConfirmedEarlier => {}
             }
-
-            let fault = finding.trial.fault.as_ref().map_or_default(|(fault, _)| fault.kind.name());
-            let note = if finding.is_minimal { "" } else { " (not fully shrunk)" };
-            let detail = format!("after {fault}, {}; see {}{note}", finding.detail, file.display());
-            outcome.verdicts.push(verdict(&finding.title, false, detail));
         }
 
+        doing(format_args!("shrinking findings: {}", confirmed.len()));
+        let shrunk = in_parallel(jobs, &confirmed, |_, finding| search.shrink(finding))?;
+        outcome.errors.extend(shrunk.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
         outcome.errors.extend(interrupt::check().err().map(|error| error.to_string()));
+
+        let results = search.journal.results();
+        if trials.iter().all(|trial| !self.part.has(trial) || results.trials.contains_key(&trial.name())) {
+            search.journal.remove();
+        }
+        outcome.verdicts.push(coverage::verdict(trials, self.part, &results));
+        outcome.verdicts.extend(results.findings.into_iter().map(|(title, detail)| failure(title, detail)));
+        outcome.verdicts.extend(unchecked);
         Ok(outcome)
     }
-
-    fn write(&self, input: &Input, tasks: &[&Task], finding: &Finding, file: &Path) -> Result<()> {
-        std::fs::create_dir_all(&self.out)?;
-        let mut lines = vec![format!("description: {}", json!(finding.title))];
-        lines.extend(head(input, &relative(&self.out.canonicalize()?, &input.absolute_folder()?))?);
-
-        Ok(std::fs::write(file, finding.trial.render(&lines, tasks).0)?)
-    }
-}
-
-fn verdict(title: &str, passed: bool, detail: String) -> Verdict {
-    Verdict { kind: Kind::Expectation, title: title.to_owned(), line: None, passed, detail, at: None }
 }
 
 /// The scenario's steps, if it holds nothing that an exploration would have to ignore.
@@ -296,7 +320,7 @@ fn default_jobs(scenario: &Scenario) -> usize {
 /// Two runs, each with a checkpoint for every step.
 fn clean_runs(input: &Input, runner: &Runner<'_>, jobs: usize) -> Result<Vec<Run>> {
     let runs = in_parallel(jobs, &[(); 2], |_, ()| {
-        let run = runner.run(&Trial::clean(runner.tasks)).context("a run without faults has failed")?;
+        let run = runner.run(&Trial::clean(runner.tasks), None).context("a run without faults has failed")?;
         if let Some((Position::Step(step), error)) = run.failure() {
             bail!("{}: the step fails without any fault: {error}", input.place(runner.tasks[step].line));
         }
@@ -322,24 +346,4 @@ fn in_parallel<I: Sync, T: Send>(jobs: usize, items: &[I], work: impl Fn(usize, 
     let mut results: Vec<_> = by_worker.into_iter().flatten().collect();
     results.sort_by_key(|(index, _)| *index);
     Ok(results.into_iter().map(|(_, result)| result).collect())
-}
-
-/// A name that is not yet `taken`.
-fn file_stem(title: &str, taken: &mut BTreeSet<String>) -> String {
-    let words = title.trim_end_matches(" in default").split(|letter: char| !letter.is_ascii_alphanumeric());
-    let mut stem = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
-    stem.truncate(MAX_FILE_STEM);
-
-    while !taken.insert(stem.clone()) {
-        stem = format!("{stem}-{}", taken.len());
-    }
-    stem
-}
-
-/// The path of `to` as seen from `from`, so that a finding can be checked in beside its scenario.
-fn relative(from: &Path, to: &Path) -> PathBuf {
-    let shared = from.iter().zip(to).take_while(|(one, other)| one == other).count();
-    let path: PathBuf = from.iter().skip(shared).map(|_| "..".as_ref()).chain(to.iter().skip(shared)).collect();
-
-    if path.as_os_str().is_empty() { ".".into() } else { path }
 }

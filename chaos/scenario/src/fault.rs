@@ -24,6 +24,7 @@ use quorate_lab::interrupt;
 
 use crate::excerpt;
 use crate::halt::Guard;
+use crate::heartbeat::doing;
 use crate::observe::{is_owned_by, ready_pods, sample_pods};
 use crate::plan::choose;
 use crate::recording::FaultRecord;
@@ -44,7 +45,7 @@ pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<f64> {
     world.workload_clusters().for_each(|cluster| sample_pods(world, cluster));
     let since = world.now();
     let mut healthy_since = since;
-    await_until("a healthy application", world.scenario.settle_timeout, || {
+    let mut probe = || {
         let ready = lasting_pods(world);
         if ready < pods {
             healthy_since = world.now();
@@ -63,6 +64,10 @@ pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<f64> {
             }
         }
         Ok(Some(healthy_since))
+    };
+
+    await_until("a healthy application", world.scenario.settle_timeout, || {
+        probe().inspect_err(|cause| doing(format_args!("waiting for a healthy application ({cause})")))
     })
 }
 
@@ -83,7 +88,10 @@ pub(crate) fn run(world: &World<'_>, guard: &Guard<'_>, steps: &[Step], healthy_
         }
         let first_fault = world.recording.lock().faults.len();
         match step {
-            Step::Wait(duration) => drop(world.hold(*duration)),
+            Step::Wait(duration) => {
+                doing(format_args!("in `wait: {duration:?}`"));
+                world.hold(*duration);
+            }
             Step::Sequence(steps) | Step::Random { choices: steps, .. } => run(world, guard, steps, healthy_pods),
             Step::Parallel(steps) => std::thread::scope(|branches| {
                 for step in steps {
@@ -124,6 +132,7 @@ fn not_recovered(world: &World<'_>, error: &anyhow::Error) {
 
 fn inject(world: &World<'_>, fault: &Fault) {
     let injection = Injection { world, fault, random: Random::seeded(fault.seed), record: Cell::new(None) };
+    doing(format_args!("in `{fault}`"));
     let is_for_pods = fault.target.selector().is_some();
     let evidence = match fault.action {
         Action::Pause if is_for_pods => pods::pause(&injection),
@@ -187,6 +196,10 @@ impl Injection<'_> {
             }
             _ => {}
         }
+        // These concern Quorate's own processes, which only carry a host.
+        if matches!(self.fault.action, Action::Upgrade | Action::ClockJump { .. }) {
+            candidates.iter_mut().for_each(|set| set.retain(|index| topology.machines[*index].host.is_none()));
+        }
         candidates.retain(|set| set.iter().any(|index| !testbed.machines[*index].is_down()));
         choose(&candidates, &self.random).cloned().with_context(|| format!("{target} is down already"))
     }
@@ -202,13 +215,13 @@ impl Injection<'_> {
 
     /// Waits for the rest of the fault's duration, or until the run is interrupted or halted. Healing comes next.
     fn hold(&self) {
-        self.world.hold(self.remaining());
+        self.wait(self.remaining());
         self.end();
     }
 
     /// As [`Self::hold`], with a call of `verify` every `period`. Its error ends the fault, and fails it.
     fn hold_verified(&self, period: Duration, mut verify: impl FnMut() -> Result<()>) -> Result<()> {
-        while self.world.hold(period.min(self.remaining())) && !self.remaining().is_zero() {
+        while self.wait(period.min(self.remaining())) && !self.remaining().is_zero() {
             let remaining = self.remaining();
             if let Err(error) = verify()
                 && remaining > END_TOLERANCE
@@ -221,6 +234,15 @@ impl Injection<'_> {
 
         self.end();
         Ok(())
+    }
+
+    /// Returns false if the run has been stopped, which cuts the fault short.
+    fn wait(&self, duration: Duration) -> bool {
+        let goes_on = self.world.hold(duration);
+        if let Some(index) = self.record.get().filter(|_| !goes_on && self.remaining() > END_TOLERANCE) {
+            self.world.recording.lock().faults[index].cut_short = true;
+        }
+        goes_on
     }
 
     /// Records the pods that the fault has followed its selector to.

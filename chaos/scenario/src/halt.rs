@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::load;
+use crate::load::read_back::Cursor;
 use crate::recording::Recording;
 use crate::spec::expectation::Expectation;
 use crate::spec::step::Step;
@@ -21,12 +21,13 @@ pub(crate) struct Guard<'a> {
     planned: f64,
     /// A copy whose requests are sorted by their starts; the run's own are in the order of their ends.
     seen: Mutex<Recording>,
+    read_back: Mutex<Cursor>,
 }
 
 impl<'a> Guard<'a> {
     pub(crate) fn new(world: &'a World<'a>, plan: &[Step]) -> Self {
         let planned = world.now() + longest(plan, world.scenario.settle_timeout).as_secs_f64();
-        Self { world, planned, seen: Mutex::default() }
+        Self { world, planned, seen: Mutex::default(), read_back: Mutex::default() }
     }
 
     /// Returns when the run is over or halted.
@@ -36,7 +37,7 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Also reads the writes back, which is too costly for [`Self::watch`].
+    /// Also reads the new writes back, which is too costly for [`Self::watch`]. The end of the run reads them all.
     pub(crate) fn before_fault(&self) {
         let world = self.world;
         let expects_writes = world.scenario.expect.iter().any(|at| at.value == Expectation::NoAcknowledgedWriteLost);
@@ -45,7 +46,7 @@ impl<'a> Guard<'a> {
         }
         if expects_writes {
             // A member that cannot be read fails the run at its end, if it still cannot.
-            let writes = load::read_back(world).ok();
+            let writes = self.read_back.lock().advance(world).ok();
             self.seen.lock().writes = writes;
         }
         self.check();

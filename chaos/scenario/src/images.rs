@@ -45,14 +45,7 @@ pub(crate) fn check(manifests: &[Manifest], available: &BTreeSet<String>) -> Res
         for container in containers(&manifest.object) {
             let image = text(container, "/image");
             let (name, place) = (normalize(image), manifest.place(image));
-            if name == EXAMPLE_IMAGE && !available.contains(&name) {
-                example = Some(example_archive().with_context(|| format!("{place}: image {image} is missing"))?);
-            } else if !available.contains(&name) {
-                bail!(
-                    "{place}: image {image} is in no archive, and the nodes reach no registry; \
-                     run `docker save -o FILE {image}` and list FILE under `images`"
-                );
-            }
+            example = find(image, available).with_context(|| place.clone())?.or(example);
             let policy = text(container, "/imagePullPolicy");
             if policy == "Always" || policy.is_empty() && name.ends_with(":latest") {
                 bail!(
@@ -62,6 +55,20 @@ pub(crate) fn check(manifests: &[Manifest], available: &BTreeSet<String>) -> Res
         }
     }
     Ok(example)
+}
+
+/// As [`check`], for one image.
+pub(crate) fn find(image: &str, available: &BTreeSet<String>) -> Result<Option<PathBuf>> {
+    match normalize(image) {
+        name if available.contains(&name) => Ok(None),
+        name if name == EXAMPLE_IMAGE => {
+            example_archive().map(Some).with_context(|| format!("image {image} is missing"))
+        }
+        _ => bail!(
+            "image {image} is in no archive, and the nodes reach no registry; \
+             run `docker save -o FILE {image}` and list FILE under `images`"
+        ),
+    }
 }
 
 /// The package's copy, else the one built in a clone.
@@ -123,7 +130,8 @@ mod tests {
     fn a_missing_image_is_refused_with_its_line() {
         let text = "# first\n---\napiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - image: shop/web:2\n";
         let manifests = crate::manifests::parse(Path::new("app.yaml"), text).unwrap();
-        let error = check(&manifests, &BTreeSet::new()).unwrap_err().to_string();
+        let error = check(&manifests, &BTreeSet::new()).unwrap_err();
+        let error = format!("{error:#}");
         assert!(error.starts_with("app.yaml:8: image shop/web:2 is in no archive"), "{error}");
         assert_eq!(check(&manifests, &BTreeSet::from([normalize("shop/web:2")])).unwrap(), None);
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_lab::programs::on_path;
+use serde_json::Value;
 
 use crate::images;
 use crate::manifests::{self, Manifest};
@@ -100,8 +101,20 @@ impl Input {
         }
 
         let applied_later = self.check_tasks()?;
-        if self.scenario.topology.is_some() {
-            archives.extend(images::check(&[manifests.clone(), applied_later].concat(), &available)?);
+        if let Some(topology) = &self.scenario.topology {
+            let all = [manifests.clone(), applied_later].concat();
+            let mut example = images::check(&all, &available)?;
+            for host in topology.value.hosts() {
+                example = images::find(&host.image, &available).with_context(|| self.place(host.line))?.or(example);
+                let sets_hosts =
+                    |it: &Value| it["metadata"]["name"] == "quorate-dns" && it["data"]["hosts"].is_string();
+                ensure!(
+                    !all.iter().any(|manifest| sets_hosts(&manifest.object)),
+                    "{}: a manifest sets `hosts` in the ConfigMap quorate-dns, which would hide this host; remove that key",
+                    self.place(host.line)
+                );
+            }
+            archives.extend(example);
         }
 
         Ok(Application { manifests, archives })

@@ -28,6 +28,7 @@ mod existing;
 pub mod explore;
 mod fault;
 mod halt;
+mod heartbeat;
 mod images;
 mod input;
 mod load;

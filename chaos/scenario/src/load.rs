@@ -1,37 +1,30 @@
 //! Sends each load at its rate, whether or not earlier requests have been answered, and records every outcome.
 
+pub(crate) mod read_back;
 mod resolver;
 mod socket;
 
-use std::collections::BTreeSet;
 use std::thread::Scope;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::AttachParams;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
-use quorate_lab::await_until::await_until;
-use quorate_lab::interrupt;
 use quorate_reflector::client::{self, escape, text};
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use self::socket::{Client, MAX_BODY_BYTES, is_timeout, timed_out};
+use self::socket::{Client, MAX_BODY_BYTES, timed_out};
 use crate::api::Api;
 use crate::observe::{matches, ready_pods};
-use crate::recording::{LostWrite, Request, Writes};
+use crate::recording::Request;
 use crate::spec::load::{ID, Load, Probe};
 use crate::validate::sources;
-use crate::world::{RUN_LABEL, World, on_each, seconds};
+use crate::world::{RUN_LABEL, World, seconds};
 
 /// A load that has sent this many stops, and fails the run.
 pub(crate) const MAX_REQUESTS: usize = 2_000_000;
-const READ_ATTEMPTS: usize = 3;
-const READ_PAUSE: Duration = Duration::from_millis(100);
-/// Threads that read the application's writes back.
-const READERS: usize = 8;
 
 pub(crate) fn start<'a>(world: &'a World<'_>, scope: &'a Scope<'a, '_>) -> Result<()> {
     // Writes begin at the leader, whose loss is the worst case for a client.
@@ -169,81 +162,4 @@ impl<'a> Sender<'a> {
 
 pub(crate) fn config_maps(namespace: &str) -> String {
     format!("/api/v1/namespaces/{namespace}/configmaps")
-}
-
-/// Reads the acknowledged writes back, from each member by itself.
-pub(crate) fn read_back(world: &World<'_>) -> Result<Writes> {
-    let (acknowledged, api) = (world.acknowledged.lock().clone(), &world.apis[0]);
-    let mut writes = Writes { acknowledged: acknowledged.len(), members: api.members(), lost: Vec::new() };
-    let names =
-        world.testbed.map_or_else(|| vec!["the cluster".to_owned()], |at| at.topology.names(&at.topology.members(0)));
-    for (position, member) in names.iter().enumerate().filter(|_| !acknowledged.is_empty()) {
-        let stored =
-            api.only(position).list(&config_maps(world.scenario.namespace()), &format!("{RUN_LABEL}={}", world.run_id));
-        let stored = stored.with_context(|| format!("cannot read the writes back from {member}"))?;
-        let stored: BTreeSet<&str> = stored.iter().map(|object| text(object, "/metadata/name")).collect();
-        let lost = acknowledged.iter().filter(|(name, _)| !stored.contains(name.as_str()));
-        writes.lost.extend(lost.map(|(name, time)| LostWrite {
-            name: name.clone(),
-            acknowledged: *time,
-            member: member.clone(),
-        }));
-    }
-    let written = world.written.lock().clone();
-    writes.acknowledged += written.len();
-    writes.members = if acknowledged.is_empty() { 1 } else { writes.members };
-    writes.lost.extend(lost_by_application(world, &written)?);
-    Ok(writes)
-}
-
-fn lost_by_application(world: &World<'_>, written: &[(usize, String, f64)]) -> Result<Vec<LostWrite>> {
-    let lost = |(index, id, time): &(usize, String, f64)| {
-        let sender = Sender::new(world, *index, 0);
-        let probe = sender.load.read_back.as_ref().context("the load has no `readBack`")?;
-        let why = why_missing(id, world.scenario.settle_timeout, |attempt| sender.send(probe, attempt, id))?;
-
-        let name = why.map(|why| format!("{id} of {} ({why})", sender.load.name));
-        anyhow::Ok(name.map(|name| LostWrite { name, acknowledged: *time, member: String::new() }))
-    };
-
-    let shares: Vec<_> = written.chunks(written.len().div_ceil(READERS).max(1)).collect();
-    let found = on_each(&shares, |share| share.iter().map(lost).collect::<Result<Vec<_>>>());
-    interrupt::check()?;
-    Ok(found?.into_iter().flatten().flatten().collect())
-}
-
-/// None if the write is there. It is read again, since a replica may lag. A read that times out shows nothing either way.
-fn why_missing(id: &str, deadline: Duration, read: impl Fn(usize) -> Result<String>) -> Result<Option<String>> {
-    let mut why = None;
-
-    for attempt in 0..READ_ATTEMPTS {
-        std::thread::sleep(if attempt == 0 { Duration::ZERO } else { READ_PAUSE });
-        let answer = await_until(&format!("the read of {id}"), deadline, || match read(attempt) {
-            Err(error) if is_timeout(&error) => Err(error),
-            answer => Ok(Some(answer)),
-        })?;
-
-        why = Some(match answer {
-            Ok(answer) if answer.contains(id) => return Ok(None),
-            Ok(answer) => format!("the read gave {:?}", answer.chars().take(60).collect::<String>()),
-            Err(error) => format!("{error:#}"),
-        });
-    }
-
-    Ok(why)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_read_that_times_out_does_not_show_a_lost_write() {
-        let slow = |_| Err(timed_out("exit", Duration::from_secs(5)).context("in db-0"));
-        let error = why_missing("1x", Duration::ZERO, slow).unwrap_err();
-        assert_eq!(error.to_string(), "the read of 1x: not within 0ns: in db-0: no exit within 5s");
-
-        let why = why_missing("1x", Duration::ZERO, |_| Ok(String::new())).unwrap();
-        assert_eq!(why.as_deref(), Some("the read gave \"\""));
-    }
 }

@@ -102,8 +102,11 @@ fn list(world: &World<'_>, cluster: usize, path: &str) -> Option<Vec<Value>> {
 /// The API calls them Ready until their grace period is over, and may be down itself.
 fn sample_down_nodes(world: &World<'_>, testbed: &Testbed) {
     for (machine, spec) in testbed.machines.iter().zip(&testbed.topology.machines) {
-        if spec.role == Role::Node && machine.is_down() {
-            let state = if machine.is_silent() { State::Killed } else { State::Down };
+        let state = if machine.is_silent() { State::Killed } else { State::Down };
+        if let Some(host) = &spec.host {
+            let state = if machine.is_down() { state } else { State::Ready };
+            world.recording.lock().note_state(&host.name, &spec.zone, world.now(), state);
+        } else if spec.role == Role::Node && machine.is_down() {
             let nodes = machine.nodes.lock().clone();
             for name in nodes {
                 world.recording.lock().note_state(&name, &spec.zone, world.now(), state);

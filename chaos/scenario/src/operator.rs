@@ -27,6 +27,7 @@ use serde_json::json;
 use self::proxy::{Proxy, RETRY_DELAY};
 use self::routing::{Account, ServingCertificate};
 use crate::api::{Api, tolerate};
+use crate::explore::baseline::Expected;
 use crate::fault::pods::Pod;
 use crate::local::{self, ProcessGroup};
 use crate::manifests::{self, Manifest};
@@ -126,7 +127,7 @@ impl Operator {
             "the operator opened no watch within {timeout:?}; check that it uses {source}{}",
             self.log_tail()
         );
-        self.settle(world)?;
+        self.settle(world, None)?;
 
         self.initial_watches.get_or_init(|| self.proxy.traffic.lock().watched_paths());
         self.take_writes();
@@ -229,9 +230,10 @@ impl Operator {
         Ok(false)
     }
 
-    pub(crate) fn settle(&self, world: &World<'_>) -> Result<()> {
+    /// Waits until it has been quiet for its period, or is idle with the `expected` result.
+    pub(crate) fn settle(&self, world: &World<'_>, expected: Option<&Expected>) -> Result<()> {
         let timeout = world.scenario.settle_timeout;
-        if self.await_quiet(world, timeout)? {
+        if self.await_quiet(world, timeout, expected)? {
             return Ok(());
         }
 
@@ -247,8 +249,9 @@ impl Operator {
 
     /// Silence counts only in ticks in which the API answers and the operator's threads sleep, so an overloaded
     /// machine does not pass for an idle operator.
-    fn await_quiet(&self, world: &World<'_>, timeout: Duration) -> Result<bool> {
+    fn await_quiet(&self, world: &World<'_>, timeout: Duration, expected: Option<&Expected>) -> Result<bool> {
         let mut seen = None;
+        let mut compared = None;
         let mut left = self.spec.quiet_period;
 
         self.wait(world, timeout, || {
@@ -263,6 +266,13 @@ impl Operator {
                 left = left.max(self.spec.quiet_period);
             } else if answers && !is_busy {
                 left = left.saturating_sub(TICK);
+
+                let expected = expected.filter(|it| traffic.writes.len() >= it.writes && compared != seen);
+                drop(traffic);
+                if let Some(expected) = expected {
+                    compared = seen;
+                    return left.is_zero() || self.state(&world.apis[0]).is_ok_and(|state| expected.matches(&state));
+                }
             }
 
             left.is_zero()

@@ -2,6 +2,7 @@
 
 use quorate_env::Random;
 
+use crate::recording::PlannedFault;
 use crate::spec::step::{Fault, Step};
 use crate::yaml::{Checked, refuse};
 
@@ -46,6 +47,19 @@ impl Planner {
             }
         })
     }
+}
+
+/// The faults of a drawn plan in its order, those of the API included.
+pub(crate) fn faults(steps: &[Step]) -> Vec<PlannedFault> {
+    let planned = steps.iter().flat_map(|step| match step {
+        Step::Fault(fault) => vec![PlannedFault { title: fault.to_string(), line: fault.line }],
+        Step::ApiFault(fault, steps) => {
+            [vec![PlannedFault { title: fault.to_string(), line: fault.line }], faults(steps)].concat()
+        }
+        Step::Wait(_) | Step::Task(_) => Vec::new(),
+        Step::Sequence(steps) | Step::Parallel(steps) | Step::Random { choices: steps, .. } => faults(steps),
+    });
+    planned.collect()
 }
 
 /// One line for each step, indented by its depth.

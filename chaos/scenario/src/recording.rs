@@ -9,6 +9,8 @@ use serde::Serialize;
 pub(crate) struct Recording {
     pub(crate) duration: f64,
     pub(crate) faults: Vec<FaultRecord>,
+    /// The planned faults that never began.
+    pub(crate) not_injected: Vec<PlannedFault>,
     pub(crate) loads: Vec<LoadRecord>,
     pub(crate) lanes: Vec<Lane>,
     /// By label selector: each change of the number of ready pods.
@@ -29,12 +31,20 @@ pub(crate) struct FaultRecord {
     pub(crate) start: f64,
     pub(crate) end: f64,
     pub(crate) took_effect: bool,
+    /// It was healed early, because the run was stopped.
+    pub(crate) cut_short: bool,
     /// The evidence, or why there is none.
     pub(crate) evidence: String,
     /// Seconds from its start until the application was healthy again.
     pub(crate) recovery: Option<f64>,
     /// The application's events and log lines from that time.
     pub(crate) excerpt: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct PlannedFault {
+    pub(crate) title: String,
+    pub(crate) line: usize,
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -110,6 +120,20 @@ impl Recording {
             Some(lane) => note_change(&mut lane.states, time, state),
             None => self.lanes.push(Lane { name: name.to_owned(), zone: zone.to_owned(), states: vec![(time, state)] }),
         }
+    }
+
+    pub(crate) fn note_not_injected(&mut self, mut planned: Vec<PlannedFault>) {
+        let mut begun = BTreeMap::new();
+        for FaultRecord { title, line, .. } in &self.faults {
+            *begun.entry(PlannedFault { title: title.clone(), line: *line }).or_insert(0_isize) += 1;
+        }
+
+        planned.retain(|fault| {
+            let left = begun.entry(fault.clone()).or_default();
+            *left -= 1;
+            *left < 0
+        });
+        self.not_injected = planned;
     }
 
     /// Forgets the warm-up, but for the states in which it ended.

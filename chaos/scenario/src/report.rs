@@ -91,12 +91,18 @@ impl Report {
     }
 
     pub(crate) fn failures(&self) -> usize {
-        self.verdicts.iter().filter(|verdict| !verdict.passed).count()
+        self.verdicts.iter().filter(|verdict| verdict.has_failed()).count()
+    }
+
+    /// The failovers in which a request failed.
+    fn outages(&self) -> impl Iterator<Item = &Failover> {
+        self.failovers.iter().filter(|failover| failover.last_failure.is_some())
     }
 
     pub(crate) fn summary(&self) -> String {
-        let line = |verdict: &Verdict| {
-            format!("{}  {}: {}\n", if verdict.passed { "PASS" } else { "FAIL" }, verdict.title, verdict.detail)
+        let line = |Verdict { title, detail, passed, skipped, .. }: &Verdict| match skipped {
+            Some(why) => format!("{}  {title}: {detail}\n", why.words().to_uppercase()),
+            None => format!("{}  {title}: {detail}\n", if *passed { "PASS" } else { "FAIL" }),
         };
         format!("\n{}repeat: {}", self.verdicts.iter().map(line).collect::<String>(), self.command)
     }
@@ -108,9 +114,10 @@ impl Report {
     fn junit(&self) -> String {
         let name = escape(&self.name);
         let counts = format!(
-            r#"tests="{}" failures="{}" errors="0" time="{:.3}""#,
+            r#"tests="{}" failures="{}" errors="0" skipped="{}" time="{:.3}""#,
             self.verdicts.len(),
             self.failures(),
+            self.verdicts.iter().filter(|verdict| verdict.skipped.is_some()).count(),
             self.recording.duration
         );
         let mut lines = vec![
@@ -121,10 +128,10 @@ impl Report {
         ];
         for verdict in &self.verdicts {
             let detail = escape(&verdict.detail);
-            let body = if verdict.passed {
-                format!("<system-out>{detail}</system-out>")
-            } else {
-                format!(r#"<failure message="{detail}">{detail}</failure>"#)
+            let body = match verdict.skipped {
+                Some(why) => format!(r#"<skipped message="{}: {detail}"/>"#, why.words()),
+                None if verdict.passed => format!("<system-out>{detail}</system-out>"),
+                None => format!(r#"<failure message="{detail}">{detail}</failure>"#),
             };
             lines.push(format!(r#"<testcase classname="{name}" name="{}">{body}</testcase>"#, escape(&verdict.title)));
         }

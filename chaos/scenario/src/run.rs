@@ -13,7 +13,9 @@ use quorate_reflector::client::{items, text};
 use tokio::runtime::Runtime;
 
 use crate::existing::{self, Leftovers};
+use crate::explore::baseline::Baseline;
 use crate::halt::Guard;
+use crate::heartbeat::{Heartbeat, doing};
 use crate::local::{self, Scratch};
 use crate::manifests::{self, Manifest};
 use crate::operator::Operator;
@@ -62,6 +64,7 @@ pub(crate) struct Own<'a> {
     pub(crate) programs: Programs,
     pub(crate) keep: bool,
     pub(crate) is_trial: bool,
+    pub(crate) baseline: Option<Baseline>,
 }
 
 impl Own<'_> {
@@ -78,6 +81,7 @@ impl Own<'_> {
     fn in_topology(&self, topology: &Topology) -> anyhow::Result<Outcome> {
         let lab = testbed::enter(self.keep)?;
         interrupt::watch()?;
+        let _heartbeat = Heartbeat::start("building the topology");
         let runtime = Runtime::new()?;
         let testbed = Testbed::new(lab, self.scenario, topology, self.programs.clone())?;
         say(format_args!("logs and data are in {} while the scenario runs", testbed.directory().display()));
@@ -98,11 +102,13 @@ impl Own<'_> {
         let mut outcome = self.deploy_and_exercise(world, &workspace)?;
         outcome.errors.extend(testbed.crashes());
         say("cleaning up");
+        doing("cleaning up");
         Ok(outcome)
     }
 
     fn on_loopback(&self) -> anyhow::Result<Outcome> {
         interrupt::watch()?;
+        let _heartbeat = Heartbeat::start("starting the cluster");
         let scratch = Scratch::create(self.keep)?;
         let runtime = Runtime::new()?;
         say(format_args!("logs and data are in {} while the scenario runs", scratch.path.display()));
@@ -128,6 +134,7 @@ impl Own<'_> {
         let mut world = world;
         world.workspace = Some(workspace);
         world.operator = operator.as_ref();
+        world.baseline = self.baseline.as_ref();
         world.checkpoints = self.is_trial.then(Mutex::default);
 
         set_up(&world, self.manifests.clone()).map_err(|error| anyhow::anyhow!("{error:#}{}", explain_pods(&world)))?;
@@ -138,14 +145,17 @@ impl Own<'_> {
 fn set_up(world: &World<'_>, mut manifests: Vec<Manifest>) -> anyhow::Result<()> {
     let scenario = world.scenario;
     say(format_args!("applying objects: {}", manifests.len()));
+    doing("waiting for the manifests' workloads");
     let webhook_dependents = world.operator.and_then(|operator| operator.adopt_webhooks(&mut manifests));
     manifests::deploy(&manifests, &world.apis[0], scenario.namespace(), scenario.settle_timeout)?;
 
     for step in &scenario.setup {
         say(format_args!("setup: {step}"));
+        doing(format_args!("in the step on line {}", step.line));
         task::perform(world, step).with_context(|| format!("setup: `{step}`"))?;
     }
 
+    doing("waiting for the operator to start");
     world.operator.map_or(Ok(()), |operator| operator.start(world, webhook_dependents))
 }
 
@@ -166,7 +176,10 @@ fn await_copy(world: &World<'_>) -> anyhow::Result<()> {
 }
 
 pub(crate) fn existing(world: &World<'_>, plan: &[Step]) -> Outcome {
+    let _heartbeat = Heartbeat::start("starting the load");
     let mut outcome = exercise(world, plan);
+
+    doing("cleaning up");
     // Only what the run can have made is looked for: the user may have no rights to the rest.
     let has = |action| faults(plan).iter().any(|fault| fault.action == action);
     let writes = world.scenario.load.iter().any(|load| matches!(load.probe, Probe::ApiWrites { .. }));
@@ -219,7 +232,7 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
     let duration = world.now();
     let writes = phases.and_then(|()| {
         sample_pods();
-        load::read_back(world)
+        load::read_back::all(world)
     });
     let mut recording = std::mem::take(&mut *world.recording.lock());
     recording.duration = duration;

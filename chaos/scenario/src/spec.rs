@@ -1,6 +1,7 @@
 //! A scenario file, read. `docs/testing/chaos.md` describes the format.
 
 pub(crate) mod expectation;
+pub(crate) mod host;
 pub(crate) mod load;
 pub(crate) mod operator;
 mod path;

@@ -14,12 +14,14 @@ use crate::spec::task::{Task, Work};
 use crate::trace::Checkpoint;
 use crate::verdict::{Kind, Verdict};
 use crate::world::World;
-use crate::{fault, manifests, observe};
+use crate::{fault, heartbeat, manifests, observe};
 
 pub(crate) fn run(world: &World<'_>, task: &Task) {
     world.progress(task);
+    heartbeat::doing(format_args!("in the step on line {}", task.line));
     let outcome = perform(world, task).and_then(|detail| {
-        world.operator.map_or(Ok(()), |operator| operator.settle(world))?;
+        let expected = world.baseline.and_then(|baseline| baseline.after(task.line));
+        world.operator.map_or(Ok(()), |operator| operator.settle(world, expected))?;
         Ok(detail)
     });
 
@@ -47,7 +49,8 @@ pub(crate) fn record(world: &World<'_>, line: usize, title: &str, outcome: Resul
 
     let title = format!("line {line}: {title}");
     let at = (!passed).then(|| world.now());
-    world.verdicts.lock().push(Verdict { kind: Kind::Expectation, title, line: Some(line), passed, detail, at });
+    let verdict = Verdict { line: Some(line), at, ..Verdict::new(Kind::Expectation, title, passed, detail) };
+    world.verdicts.lock().push(verdict);
     if !passed {
         world.halt(format_args!("the step on line {line} has failed"));
     }

@@ -2,6 +2,7 @@
 
 mod copy;
 mod disks;
+mod hosts;
 mod machine;
 
 use std::path::{Path, PathBuf};
@@ -97,6 +98,7 @@ impl Testbed {
             let setting = directory.join(format!("{}.clock", spec.name));
             let clock = clocks.contains(&index).then(|| ProcessClock::new(&setting)).transpose()?;
             testbed.machines.push(Machine::new(index, &spec.name, address, disk, clock, &testbed.programs.binary));
+            spec.host.iter().try_for_each(|host| testbed.prepare_host(index, host))?;
         }
         for index in exposed(scenario, topology, |action| action == Action::Partial(PartialFault::StallLog)) {
             testbed.machines[index].pipes_log = true;
@@ -114,11 +116,14 @@ impl Testbed {
         let clusters = 0..self.topology.clusters.len();
         let apis = clusters.clone().map(|cluster| self.create_pki(cluster, handle)).collect::<Result<Vec<_>>>()?;
         self.programs.snapshot.iter().try_for_each(|snapshot| self.restore(snapshot))?;
-        for (role, word) in [(Role::Member, "members"), (Role::Node, "nodes")] {
+        for (role, word) in [(Role::Host, "hosts"), (Role::Member, "members"), (Role::Node, "nodes")] {
             let machines = self.topology.select(|machine| machine.role == role);
-            if role == Role::Node && self.is_copy() {
+            if role == Role::Host && machines.is_empty() {
+                continue;
+            } else if role == Role::Node && self.is_copy() {
                 self.adopt_copy(&apis[0], namespaces)?;
             } else if role == Role::Node {
+                apis.iter().skip(usize::from(apis.len() > 1)).try_for_each(|api| self.publish_hosts(api))?;
                 let tokens = clusters.clone().map(|cluster| self.quorate(cluster, &["token", "create"]));
                 *self.tokens.lock() = tokens.collect::<Result<_>>()?;
             }
@@ -196,22 +201,33 @@ impl Testbed {
             }
             Role::Node if self.is_copy() => return self.simulator_arguments(index),
             Role::Node => {
-                flags.extend([
-                    format!("--join={}", list(|member| format!("{}:{API_PORT}", member.address))),
-                    format!("--node-address={}", machine.address),
-                    format!("--cgroup-root={}", self.lab.cgroup_root(&spec.name)),
-                    "--runtime=containerd".to_owned(),
-                ]);
-                flags.extend(
-                    self.programs.archives.iter().map(|archive| format!("--image-archives={}", archive.display())),
-                );
-                if !self.topology.node_flags.iter().any(|flag| flag.starts_with("--eviction-hard")) {
-                    flags.push(format!("--eviction-hard={}", lab::EVICTION_HARD));
-                }
+                flags.push(format!("--join={}", list(|member| format!("{}:{API_PORT}", member.address))));
+                flags.extend(self.runtime_flags(index, &self.topology.node_flags));
                 ("node", &self.topology.node_flags)
+            }
+            Role::Host => {
+                flags.retain(|flag| !flag.starts_with("--zone"));
+                flags.extend(self.runtime_flags(index, &[]).into_iter().chain(self.host_flags(index)));
+                ("up", &Vec::new())
             }
         };
         [vec![command.to_owned()], flags, more.clone()].concat()
+    }
+
+    /// For a machine that runs containers, beside the user's `own` flags.
+    fn runtime_flags(&self, index: usize, own: &[String]) -> Vec<String> {
+        let machine = &self.machines[index];
+        let mut flags = vec![
+            format!("--node-address={}", machine.address),
+            format!("--cgroup-root={}", self.lab.cgroup_root(&machine.name)),
+            "--runtime=containerd".to_owned(),
+        ];
+
+        flags.extend(self.programs.archives.iter().map(|archive| format!("--image-archives={}", archive.display())));
+        if !own.iter().any(|flag| flag.starts_with("--eviction-hard")) {
+            flags.push(format!("--eviction-hard={}", lab::EVICTION_HARD));
+        }
+        flags
     }
 
     /// Starts a machine's process, on its old data if it has any.
@@ -229,7 +245,9 @@ impl Testbed {
                 let hint = if self.is_copy() { "\ngive the copy its cluster's flags in `memberFlags`" } else { "" };
                 return Ok(Some(Err(anyhow!("{} has exited:\n{}{hint}", spec.name, machine.log_tail()))));
             }
-            if spec.role == Role::Member {
+            if let Some(host) = &spec.host {
+                self.probe_host(index, host)?;
+            } else if spec.role == Role::Member {
                 api.exchange(self.position(index), &Request::get("/readyz").timeout(STATUS_TIMEOUT))?;
             } else {
                 // After a short outage the Ready condition is still the old one; a renewed Lease is not.

@@ -29,7 +29,7 @@ pub(crate) struct Write {
     pub(crate) resource: String,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(crate) struct State {
     /// All objects of each resource that the operator has watched or written.
     pub(crate) objects: BTreeMap<String, Vec<Value>>,

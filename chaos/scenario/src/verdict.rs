@@ -22,6 +22,25 @@ pub(crate) enum Kind {
     Fault,
 }
 
+/// Why a check has neither passed nor failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Skipped {
+    CutShort,
+    NotInjected,
+    Incomplete,
+}
+
+impl Skipped {
+    pub(crate) fn words(self) -> &'static str {
+        match self {
+            Self::CutShort => "cut short",
+            Self::NotInjected => "not injected",
+            Self::Incomplete => "incomplete",
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Verdict {
     pub(crate) kind: Kind,
@@ -29,10 +48,26 @@ pub(crate) struct Verdict {
     /// In the scenario file.
     pub(crate) line: Option<usize>,
     pub(crate) passed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) skipped: Option<Skipped>,
     /// What was measured; for a failure, the first counterexample.
     pub(crate) detail: String,
     /// The time of the counterexample.
     pub(crate) at: Option<f64>,
+}
+
+impl Verdict {
+    pub(crate) fn new(kind: Kind, title: String, passed: bool, detail: String) -> Self {
+        Self { kind, title, line: None, passed, skipped: None, detail, at: None }
+    }
+
+    pub(crate) fn skip(self, why: Skipped) -> Self {
+        Self { passed: false, skipped: Some(why), ..self }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.passed && self.skipped.is_none()
+    }
 }
 
 struct Counterexample(Option<f64>, String);
@@ -51,30 +86,39 @@ pub(crate) fn judge(
     failovers: &[Failover],
     errors: &[String],
 ) -> Vec<Verdict> {
-    let run = errors.iter().map(|error| Verdict {
-        kind: Kind::Run,
-        title: "the run completes".to_owned(),
-        line: None,
-        passed: false,
-        detail: error.clone(),
-        at: None,
-    });
+    let run = errors.iter().map(|error| Verdict::new(Kind::Run, "the run completes".to_owned(), false, error.clone()));
     let expectations = expect.iter().map(|At { line, value }| {
         let (passed, at, detail) = match check(value, recording, failovers) {
             Ok(measured) => (true, None, measured),
             Err(Counterexample(at, text)) => (false, at, text),
         };
-        Verdict { kind: Kind::Expectation, title: value.to_string(), line: Some(*line), passed, detail, at }
+        Verdict { line: Some(*line), at, ..Verdict::new(Kind::Expectation, value.to_string(), passed, detail) }
     });
-    let faults = recording.faults.iter().enumerate().map(|(index, fault)| Verdict {
-        kind: Kind::Fault,
-        title: format!("fault {} takes effect: {}", index + 1, fault.title),
-        line: Some(fault.line),
-        passed: fault.took_effect,
-        detail: format!("{}: {}", fault.targets.join(", "), fault.evidence).trim_start_matches(": ").to_owned(),
-        at: (!fault.took_effect).then_some(fault.start),
+    run.chain(expectations).chain(of_faults(recording)).collect()
+}
+
+fn of_faults(recording: &Recording) -> impl Iterator<Item = Verdict> {
+    let verdict = |index: usize, title: &str, line, passed, detail| Verdict {
+        line: Some(line),
+        ..Verdict::new(Kind::Fault, format!("fault {} takes effect: {title}", index + 1), passed, detail)
+    };
+
+    let begun = recording.faults.iter().enumerate().map(move |(index, fault)| {
+        let evidence = format!("{}: {}", fault.targets.join(", "), fault.evidence).trim_start_matches(": ").to_owned();
+        let own = verdict(index, &fault.title, fault.line, fault.took_effect, evidence);
+        match (fault.took_effect, fault.cut_short) {
+            (false, _) => Verdict { at: Some(fault.start), ..own },
+            (true, false) => own,
+            (true, true) => {
+                let detail = format!("healed after {}; {}", time(fault.end - fault.start), own.detail);
+                Verdict { detail, ..own }.skip(Skipped::CutShort)
+            }
+        }
     });
-    run.chain(expectations).chain(faults).collect()
+    let omitted = recording.not_injected.iter().zip(recording.faults.len()..).map(move |(fault, index)| {
+        verdict(index, &fault.title, fault.line, false, "the run had stopped".to_owned()).skip(Skipped::NotInjected)
+    });
+    begun.chain(omitted)
 }
 
 fn check(expectation: &Expectation, recording: &Recording, failovers: &[Failover]) -> Finding {
@@ -152,6 +196,9 @@ fn recovery(failovers: &[&Failover], within: Duration) -> Finding {
         return Err(Counterexample(Some(late.at), text));
     }
     match failovers.iter().filter_map(|failover| failover.seconds).reduce(f64::max) {
+        Some(longest) if failovers.iter().all(|failover| failover.last_failure.is_none()) => {
+            Ok(format!("no request failed, and each fault was followed by an answer within {}", time(longest)))
+        }
         Some(longest) => Ok(format!("the longest recovery took {}", time(longest))),
         None => vacuous("no fault was injected"),
     }

@@ -15,6 +15,8 @@ use quorate_terminal::answer;
 use serde_json::Value;
 
 use crate::api::Api;
+use crate::explore::baseline::Baseline;
+use crate::heartbeat;
 use crate::operator::Operator;
 use crate::recording::{LoadRecord, Recording};
 use crate::spec::Scenario;
@@ -44,6 +46,7 @@ pub(crate) struct World<'a> {
     pub(crate) verdicts: Mutex<Vec<Verdict>>,
     /// Kept only in a trial of `explore`.
     pub(crate) checkpoints: Option<Mutex<Vec<Checkpoint>>>,
+    pub(crate) baseline: Option<&'a Baseline>,
     /// How many pods were ready after the last task that changed something.
     pub(crate) pods_after_task: Mutex<Option<usize>>,
     pub(crate) recording: Mutex<Recording>,
@@ -73,6 +76,7 @@ impl<'a> World<'a> {
             discovered: Mutex::default(),
             verdicts: Mutex::default(),
             checkpoints: None,
+            baseline: None,
             pods_after_task: Mutex::default(),
             recording: Mutex::new(Recording { loads: loads.collect(), ..Recording::default() }),
             pods: Mutex::new(vec![Vec::new(); apis.len()]),
@@ -164,6 +168,7 @@ pub(crate) fn seconds(duration: Duration) -> f64 {
 
 /// A closed standard output must not end a run before it has cleaned up.
 pub(crate) fn say(line: impl Display) {
+    heartbeat::note_line();
     let _unread = answer::say(line);
 }
 

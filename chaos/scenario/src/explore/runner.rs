@@ -11,6 +11,7 @@ use quorate_lab::await_until::await_until;
 use quorate_lab::interrupt;
 use quorate_lab::process::Process;
 
+use super::baseline::Baseline;
 use super::trial::{Position, Trial};
 use crate::spec::task::Task;
 use crate::trace::{Checkpoint, Trace};
@@ -47,14 +48,16 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Fails if the run says nothing about the operator: it could not be set up, or time ran out.
-    pub(super) fn run(&self, trial: &Trial) -> Result<Run> {
+    /// Fails if the run says nothing about the operator: it could not be set up, or time ran out. With the `clean` runs,
+    /// it is quicker and less thorough.
+    pub(super) fn run(&self, trial: &Trial, clean: Option<[&Run; 2]>) -> Result<Run> {
         self.check_time()?;
         let folder = self.scratch.join(self.runs.fetch_add(1, Ordering::Relaxed).to_string());
         let (scenario, positions) = trial.render(&self.head, self.tasks);
+        let baseline = clean.map_or_default(|clean| Baseline::of(trial, &positions, clean));
 
         std::fs::create_dir(&folder)?;
-        let trace = self.execute(&scenario, &folder);
+        let trace = self.execute(&scenario, &baseline, &folder);
         std::fs::remove_dir_all(&folder)?;
         self.check_time()?;
         let trace = trace?;
@@ -65,13 +68,16 @@ impl Runner<'_> {
         Ok(run)
     }
 
-    fn execute(&self, scenario: &str, folder: &Path) -> Result<Trace> {
+    fn execute(&self, scenario: &str, baseline: &Baseline, folder: &Path) -> Result<Trace> {
         let file = folder.join("trial.yaml");
         let trace = folder.join("trace.json");
+        let expected = folder.join("baseline.json");
         std::fs::write(&file, scenario)?;
+        std::fs::write(&expected, serde_json::to_vec(baseline)?)?;
 
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("scenario").arg(&file).arg("--binary").arg(self.binary).arg("--trace").arg(&trace);
+        command.arg("--baseline").arg(&expected);
         let mut process = Process::spawn("trial", folder, command)?;
         await_until("the trial", self.deadline.saturating_duration_since(Clock::real().now()), || process.ended())?;
 

@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 
 use super::compare;
+use super::findings::Findings;
+use super::journal::{Entry, Journal};
 use super::runner::{Run, Runner};
 use super::trial::{self, Position, Trial};
 use crate::world::say;
 
-/// One lost object can take many others with it.
-const MAX_SUSPECTS_PER_TRIAL: usize = 3;
-/// How many trials may raise one suspicion in vain.
-const MAX_CONFIRMATIONS: usize = 5;
+/// One lost object can take many others with it, which the report then only names.
+const MAX_FINDINGS_PER_TRIAL: usize = 3;
 
 #[derive(Debug, Clone)]
 pub(super) struct Finding {
@@ -26,27 +26,17 @@ pub(super) struct Finding {
     pub(super) detail: String,
     pub(super) trial: Trial,
     fails_at: Position,
-    /// Whether shrinking ran to its end.
-    pub(super) is_minimal: bool,
 }
 
+/// What is known about the differences with one title.
 #[derive(Debug, Default)]
-pub(super) struct Suspicion {
-    attempts: usize,
-    pub(super) finding: Option<Finding>,
-    /// Why an attempt could neither confirm nor dismiss it.
-    pub(super) error: Option<String>,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Progress {
-    pub(super) tried: usize,
-    pub(super) effective: usize,
-    pub(super) errors: Vec<String>,
-    /// By line: the steps that have failed in a trial whose fault had no effect.
-    pub(super) unexplained: BTreeMap<usize, String>,
-    /// By title. Each has a lock of its own, so that only one worker confirms it.
-    pub(super) suspicions: BTreeMap<String, Arc<Mutex<Suspicion>>>,
+pub(super) enum Suspicion {
+    #[default]
+    Dismissed,
+    /// An attempt could neither confirm nor dismiss it, for this reason.
+    Unchecked(Finding, String),
+    Confirmed(Finding),
+    ConfirmedEarlier,
 }
 
 pub(super) struct Search<'a> {
@@ -54,40 +44,56 @@ pub(super) struct Search<'a> {
     pub(super) clean: [&'a Run; 2],
     pub(super) ignored: &'a [String],
     pub(super) converge_within: Duration,
-    pub(super) progress: Mutex<Progress>,
+    pub(super) journal: &'a Journal,
+    pub(super) findings: &'a Findings<'a>,
+    /// By title. Each has a lock of its own, so that only one worker confirms it.
+    pub(super) suspicions: Mutex<BTreeMap<String, Arc<Mutex<Suspicion>>>>,
 }
 
 impl Search<'_> {
-    pub(super) fn examine(&self, trial: &Trial) {
-        let run = match self.run(trial) {
-            Ok(run) => run,
-            Err(_) if !self.runner.has_time() => return,
-            Err(error) => return self.progress.lock().errors.push(format!("a trial could not run: {error:#}")),
+    /// Enters the trial in the journal, unless it is to be repeated.
+    pub(super) fn examine(&self, trial: &Trial) -> Result<()> {
+        let run = match self.run(trial, Some(self.clean)) {
+            Err(_) if !self.runner.has_time() => return Ok(()),
+            run => run.context("a trial could not run")?,
         };
 
-        if let Some((Position::Step(step), error)) = run.failure()
-            && trial.faulted_steps().first().is_some_and(|first| step < *first)
-        {
+        if let Some((Position::Step(step), error)) = run.failure() {
             let line = self.runner.tasks[step].line;
-            return self
-                .progress
-                .lock()
-                .errors
-                .push(format!("the step on line {line} failed before any fault: {error}"));
+            if trial.faulted_steps().first().is_some_and(|first| step < *first) {
+                bail!("the step on line {line} failed before any fault: {error}");
+            }
+            if !run.took_effect {
+                self.note(format!("the step on line {line} failed in a trial whose fault had no effect: {error}"))?;
+            }
         }
 
-        self.progress.lock().tried += 1;
-        if run.took_effect {
-            self.progress.lock().effective += 1;
-            self.suspects(trial, &run).into_iter().for_each(|suspect| self.confirm(suspect));
-        } else if let Some((Position::Step(step), error)) = run.failure() {
-            self.progress.lock().unexplained.insert(self.runner.tasks[step].line, error.to_owned());
+        let (mut confirmed, mut is_checked) = (Vec::new(), true);
+        for suspect in if run.took_effect { self.suspects(trial, &run) } else { Vec::new() } {
+            let title = suspect.title.clone();
+            if let Some(first) = confirmed.first().filter(|_| confirmed.len() >= MAX_FINDINGS_PER_TRIAL) {
+                self.note(format!("seen beside {first}: {title}"))?;
+                continue;
+            }
+
+            match self.confirm(suspect)? {
+                Some(true) => confirmed.push(title),
+                Some(false) => self.note(format!("seen, but repaired in time or not reproduced: {title}"))?,
+                None => is_checked = false,
+            }
         }
+
+        let entry = Entry::Trial { name: trial.name(), took_effect: run.took_effect };
+        if is_checked { self.journal.add(entry) } else { Ok(()) }
+    }
+
+    fn note(&self, note: String) -> Result<()> {
+        self.journal.add(Entry::Note(note))
     }
 
     /// A set-up that fails is tried once more.
-    fn run(&self, trial: &Trial) -> Result<Run> {
-        self.runner.run(trial).or_else(|_| self.runner.run(trial))
+    fn run(&self, trial: &Trial, clean: Option<[&Run; 2]>) -> Result<Run> {
+        self.runner.run(trial, clean).or_else(|_| self.runner.run(trial, clean))
     }
 
     /// States are compared after each stage, since a later step, such as a deletion, can hide the damage.
@@ -107,10 +113,10 @@ impl Search<'_> {
             for compare::Difference { title, detail, expectation } in
                 compare::differences(clean, &checkpoint.state, self.ignored)
             {
-                if suspects.len() < MAX_SUSPECTS_PER_TRIAL && suspects.iter().all(|known| known.title != title) {
+                if suspects.iter().all(|known| known.title != title) {
                     let assertion = Some(format!("{{{expectation}, timeout: {:?}}}", self.converge_within));
                     let trial = Trial { assertion, ..trial.retaining(|other| other <= step) };
-                    suspects.push(Finding { title, detail, trial, fails_at: Position::Assertion, is_minimal: false });
+                    suspects.push(Finding { title, detail, trial, fails_at: Position::Assertion });
                 }
             }
         }
@@ -121,28 +127,36 @@ impl Search<'_> {
                 _ => "unsettled operator".to_owned(),
             };
             let trial = trial.retaining(|step| step <= step_at(fails_at));
-            suspects.push(Finding { title, detail: error.to_owned(), trial, fails_at, is_minimal: false });
+            suspects.push(Finding { title, detail: error.to_owned(), trial, fails_at });
         }
 
         suspects
     }
 
-    fn confirm(&self, suspect: Finding) {
-        let shared = Arc::clone(self.progress.lock().suspicions.entry(suspect.title.clone()).or_default());
+    /// Whether it is a finding; `None` if that could not be checked.
+    fn confirm(&self, suspect: Finding) -> Result<Option<bool>> {
+        let shared = Arc::clone(self.suspicions.lock().entry(suspect.title.clone()).or_default());
         let mut suspicion = shared.lock();
-        if suspicion.finding.is_some() || suspicion.attempts >= MAX_CONFIRMATIONS {
-            return;
+        if matches!(*suspicion, Suspicion::Confirmed(_) | Suspicion::ConfirmedEarlier) {
+            return Ok(Some(true));
         }
 
-        suspicion.attempts += 1;
-        match self.reproduces(&suspect.trial, suspect.fails_at) {
+        let outcome = self.reproduces(&suspect.trial, suspect.fails_at);
+        match &outcome {
             Ok(true) => {
                 say(format_args!("found: {}", suspect.title));
-                suspicion.finding = Some(suspect);
+                self.record(&suspect, " (not fully shrunk)")?;
+                *suspicion = Suspicion::Confirmed(suspect);
             }
             Ok(false) => {}
-            Err(error) => suspicion.error = Some(format!("{error:#}")),
+            Err(error) => *suspicion = Suspicion::Unchecked(suspect, format!("{error:#}")),
         }
+        Ok(outcome.ok())
+    }
+
+    fn record(&self, finding: &Finding, remark: &str) -> Result<()> {
+        let detail = self.findings.write(finding)? + remark;
+        self.journal.add(Entry::Finding { title: finding.title.clone(), detail })
     }
 
     fn reproduces(&self, trial: &Trial, fails_at: Position) -> Result<bool> {
@@ -150,14 +164,14 @@ impl Search<'_> {
             return Ok(false);
         }
 
-        let faulted = self.run(trial)?;
+        let faulted = self.run(trial, None)?;
         let fails = faulted.took_effect && faulted.failure().is_some_and(|(position, _)| position == fails_at);
-        Ok(fails && self.run(&trial.without_fault())?.failure().is_none())
+        Ok(fails && self.run(&trial.without_fault(), None)?.failure().is_none())
     }
 
     /// Drops each step that the finding does not need. Expectations go first, since they would otherwise wait in vain
     /// for the result of a dropped step.
-    pub(super) fn shrink(&self, finding: &Finding) -> Finding {
+    pub(super) fn shrink(&self, finding: &Finding) -> Result<()> {
         let mut smallest = finding.clone();
         let mut steps = finding.trial.steps.clone();
         steps.retain(|step| Position::Step(*step) != finding.fails_at);
@@ -168,10 +182,10 @@ impl Search<'_> {
             match self.reproduces(&smaller, finding.fails_at) {
                 Ok(true) => smallest.trial = smaller,
                 Ok(false) => {}
-                Err(_) => return smallest,
+                Err(_) => return self.record(&smallest, " (not fully shrunk)"),
             }
         }
 
-        Finding { is_minimal: true, ..smallest }
+        self.record(&smallest, "")
     }
 }

@@ -3,6 +3,7 @@ use serde_json::Value;
 use super::*;
 use crate::spec;
 use crate::trace::{ObjectName, State, Write};
+use crate::verdict::Skipped;
 
 const SCENARIO: &str = "operator: {command: [./manager]}
 steps:
@@ -149,11 +150,27 @@ fn bad_input_is_refused_with_its_line() {
 }
 
 #[test]
-fn findings_get_distinct_files_that_point_back_at_the_scenario() {
-    let mut taken = BTreeSet::new();
-    let stems = ["leaked a/b in default", "leaked a/b-* in default"].map(|title| file_stem(title, &mut taken));
-    assert_eq!(stems, ["leaked-a-b", "leaked-a-b-1"]);
+fn parts_share_all_trials_and_only_the_whole_passes() {
+    let scenario = spec::read(SCENARIO, "test").unwrap();
+    let tasks = explorable(&scenario, SCENARIO).unwrap();
+    let write = Write { verb: "update".to_owned(), resource: "jobs.batch".to_owned() };
+    let trials = trial::candidates(&tasks, &vec![vec![write; 2]; 4], Duration::from_secs(2));
+    assert_eq!(trials.iter().map(Trial::name).collect::<BTreeSet<_>>().len(), trials.len());
 
-    let paths = ["/a/b/out", "/a/b", "/a/c"].map(|out| relative(Path::new(out), Path::new("/a/b")));
-    assert_eq!(paths, ["..", ".", "../b"].map(PathBuf::from));
+    let parts = ["1/2", "2/2", "1/1"].map(|part| part.parse::<Part>().unwrap());
+    assert!(trials.iter().all(|trial| parts[0].has(trial) != parts[1].has(trial)));
+    assert!(["0/2", "3/2", "2", "1/0"].iter().all(|part| part.parse::<Part>().is_err()));
+
+    let incomplete = (false, Some(Skipped::Incomplete));
+    for (ran, part, took_effect, expected) in [
+        (parts[0], parts[0], true, incomplete),
+        (parts[0], parts[2], true, incomplete),
+        (parts[2], parts[2], true, (true, None)),
+        (parts[0], parts[0], false, (false, None)),
+    ] {
+        let trials_run = trials.iter().filter(|trial| ran.has(trial)).map(|trial| (trial.name(), took_effect));
+        let results = journal::Results { trials: trials_run.collect(), ..journal::Results::default() };
+        let verdict = coverage::verdict(&trials, part, &results);
+        assert_eq!((verdict.passed, verdict.skipped), expected, "{}", verdict.detail);
+    }
 }

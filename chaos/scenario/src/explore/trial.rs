@@ -32,6 +32,18 @@ impl Trial {
         Self { steps: (0..tasks.len()).collect(), fault: None, assertion: None }
     }
 
+    /// The same in every run, unlike the limit of a stall.
+    pub(super) fn name(&self) -> String {
+        self.fault.as_ref().map_or_default(|(fault, window)| {
+            format!(
+                "{} during steps {} to {}",
+                ApiFault { limit: None, ..fault.clone() },
+                window.start() + 1,
+                window.end() + 1
+            )
+        })
+    }
+
     pub(super) fn without_fault(&self) -> Self {
         Self { fault: None, ..self.clone() }
     }

@@ -23,7 +23,7 @@ pub(super) fn slow(injection: &Injection<'_>, by: Duration) -> Result<String> {
     loop {
         let took = on_each(&disks, |disk| disk.stall(by)?.wait())?;
         longest.iter_mut().zip(took).for_each(|(longest, took)| *longest = took.max(*longest));
-        if injection.remaining().is_zero() || !injection.world.hold(THAW) {
+        if injection.remaining().is_zero() || !injection.wait(THAW) {
             break;
         }
     }

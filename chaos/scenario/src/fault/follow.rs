@@ -1,7 +1,7 @@
 //! Keeps a fault on its target while pods come, go and change their labels.
 //!
-//! `pods/SELECTOR` is whatever matches at the moment. `pod/SELECTOR` stays with the pod that was drawn, and when that is
-//! deleted, also takes the next new pod that matches.
+//! `pods/SELECTOR` is whatever matches at the moment. `pod/SELECTOR` and a percentage stay with the pods that were
+//! drawn, and for each that is deleted, also take the next new pod that matches.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ type Name = (usize, String);
 
 pub(super) struct Follower<'a> {
     selector: &'a LabelSelector,
-    /// For `pod/SELECTOR`: the drawn pod and its successors.
-    drawn: Option<BTreeSet<Name>>,
+    /// How many pods were drawn, and those with their successors.
+    drawn: Option<(usize, BTreeSet<Name>)>,
     /// The pods that existed when the fault began. None of them is a successor.
     initial: BTreeSet<Name>,
 }
@@ -36,19 +36,21 @@ impl<'a> Follower<'a> {
 
         Ok(Self {
             selector: target.selector().context("not a target of pods")?,
-            drawn: matches!(target, Target::Pod(_)).then(|| chosen.iter().map(name).collect()),
+            drawn: target.draws(chosen.len()).map(|_| (chosen.len(), chosen.iter().map(name).collect())),
             initial: sampled(world).iter().map(name).collect(),
         })
     }
 
     /// The target among `pods`, including those that are starting or terminating.
     pub(super) fn select<'p>(&mut self, pods: &'p [Pod]) -> Vec<&'p Pod> {
-        let mut matching = pods.iter().filter(|pod| matches(self.selector, &pod.object));
-        let Some(drawn) = &mut self.drawn else { return matching.collect() };
+        let matching = pods.iter().filter(|pod| matches(self.selector, &pod.object));
+        let Some((count, drawn)) = &mut self.drawn else { return matching.collect() };
 
-        if !pods.iter().any(|pod| drawn.contains(&name(pod)) && is_staying(pod)) {
-            drawn.extend(matching.find(|pod| is_staying(pod) && !self.initial.contains(&name(pod))).map(name));
-        }
+        let staying = pods.iter().filter(|pod| drawn.contains(&name(pod)) && is_staying(pod)).count();
+        let new = matching.filter(|pod| is_staying(pod)).map(name);
+        let new = new.filter(|name| !self.initial.contains(name) && !drawn.contains(name));
+        let successors: Vec<_> = new.take(count.saturating_sub(staying)).collect();
+        drawn.extend(successors);
 
         pods.iter().filter(|pod| drawn.contains(&name(pod))).collect()
     }
@@ -93,9 +95,23 @@ mod tests {
     fn one_pod_is_followed_to_its_replacement_and_never_to_a_bystander() {
         let selector = LabelSelector::parse("app=db").unwrap();
         let names = |letters| pods(letters).iter().map(name).collect();
-        let mut follower = Follower { selector: &selector, drawn: Some(names("a")), initial: names("ab") };
+        let mut follower = Follower { selector: &selector, drawn: Some((1, names("a"))), initial: names("ab") };
 
         for (present, expected) in [("ab", "/a"), ("b", ""), ("ab", "/a"), ("Abc", "/a/c"), ("bcd", "/c")] {
+            let selected: String = follower.select(&pods(present)).into_iter().map(Pod::title).collect();
+            assert_eq!(selected, expected, "{present}");
+        }
+    }
+
+    #[test]
+    fn a_share_is_rounded_up_and_keeps_its_size() {
+        let selector = LabelSelector::parse("app=db").unwrap();
+        let draws = [1, 50, 100].map(|percent| Target::Share(percent, selector.clone()).draws(3));
+        assert_eq!(draws, [1, 2, 3].map(Some));
+
+        let names = |letters| pods(letters).iter().map(name).collect();
+        let mut follower = Follower { selector: &selector, drawn: Some((2, names("ab"))), initial: names("abc") };
+        for (present, expected) in [("abcd", "/a/b"), ("bcde", "/b/d"), ("cdef", "/d/e")] {
             let selected: String = follower.select(&pods(present)).into_iter().map(Pod::title).collect();
             assert_eq!(selected, expected, "{present}");
         }

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::follow::{self, Follower};
 use super::{Injection, freeze, process};
-use crate::plan::choose;
 use crate::spec::step::Action;
 use crate::spec::target::Target;
 use crate::testbed::Testbed;
@@ -53,12 +52,10 @@ pub(crate) fn matching(world: &World<'_>, target: &Target) -> Result<Vec<Pod>> {
 /// The pods that a target is at this moment.
 pub(super) fn choose_pods(injection: &Injection<'_>, target: &Target) -> Result<Vec<Pod>> {
     let mut pods = matching(injection.world, target)?;
-    if matches!(target, Target::Pod(_)) {
-        let chosen = choose(&pods, &injection.random).map(Pod::path);
-        let position = pods.iter().position(|pod| Some(pod.path()) == chosen).unwrap_or(0);
-        pods = vec![pods.swap_remove(position)];
-    }
-    Ok(pods)
+    let Some(count) = target.draws(pods.len()) else { return Ok(pods) };
+
+    let draw = |_| pods.swap_remove(usize::try_from(injection.random.below(pods.len() as u64)).unwrap_or(0));
+    Ok((0..count).map(draw).collect())
 }
 
 fn begin(injection: &Injection<'_>) -> Result<Vec<Pod>> {

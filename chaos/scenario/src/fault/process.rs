@@ -95,7 +95,7 @@ fn stop(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize], verify
 
 /// Nodes first: they remove their pods through the API.
 fn shut_down(testbed: &Testbed, machines: &[usize]) -> Result<()> {
-    for role in [Role::Node, Role::Member] {
+    for role in [Role::Node, Role::Member, Role::Host] {
         let own: Vec<usize> =
             machines.iter().copied().filter(|index| testbed.topology.machines[*index].role == role).collect();
         on_each(&own, |index| {
@@ -181,7 +181,7 @@ fn upgrade_one(injection: &Injection<'_>, testbed: &Testbed, index: usize) -> Re
         stopped.and(restarted)
     };
     match spec.role {
-        Role::Member => replace()?,
+        Role::Member | Role::Host => replace()?,
         Role::Node => drain::while_drained(injection.world, &[(spec.cluster, spec.name.clone())], replace).map(drop)?,
     }
     let running = std::fs::read_link(format!("/proc/{}/exe", machine.pid()?))?;

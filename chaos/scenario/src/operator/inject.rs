@@ -26,9 +26,10 @@ pub(crate) fn run(world: &World<'_>, fault: &ApiFault, steps: &dyn Fn()) {
     let injected = inject(world, operator, fault, steps);
     operator.proxy.update(Traffic::heal);
     let end = world.now();
+    let cut_short = world.is_halted();
 
     if !world.is_halted() {
-        let settled = operator.settle(world).map(|()| "it is idle".to_owned());
+        let settled = operator.settle(world, None).map(|()| "it is idle".to_owned());
         task::record(world, fault.line, &format!("the operator settles after {}", fault.kind.name()), settled);
     }
 
@@ -43,6 +44,7 @@ pub(crate) fn run(world: &World<'_>, fault: &ApiFault, steps: &dyn Fn()) {
         start,
         end,
         took_effect,
+        cut_short,
         evidence,
         ..FaultRecord::default()
     };
@@ -113,7 +115,7 @@ fn serve_stale(world: &World<'_>, operator: &Operator, fault: &ApiFault) -> Resu
     let is_watching = || operator.proxy.traffic.lock().awaited_watches.is_empty();
     let _has_exited = operator
         .wait(world, world.scenario.settle_timeout, is_watching)
-        .and_then(|_| operator.await_quiet(world, fault.limit.unwrap_or(DEFAULT_STALE_LIMIT)));
+        .and_then(|_| operator.await_quiet(world, fault.limit.unwrap_or(DEFAULT_STALE_LIMIT), None));
     Ok(())
 }
 

@@ -84,7 +84,7 @@ pub(super) fn colour(load: usize) -> String {
 
 /// For each load, the share of its failovers that took at most a given time.
 pub(super) fn distribution(report: &Report) -> String {
-    let Some(longest) = report.failovers.iter().filter_map(|failover| failover.seconds).reduce(f64::max) else {
+    let Some(longest) = report.outages().filter_map(|failover| failover.seconds).reduce(f64::max) else {
         return String::new();
     };
     let (span, top) = (longest.max(0.01) * 1.1, 10.0);
@@ -96,7 +96,7 @@ pub(super) fn distribution(report: &Report) -> String {
         svg.text("muted end", [LEFT - 8.0, y + 4.0], share);
     }
     for (index, load) in report.recording.loads.iter().enumerate() {
-        let own: Vec<_> = report.failovers.iter().filter(|failover| failover.load == load.name).collect();
+        let own: Vec<_> = report.outages().filter(|failover| failover.load == load.name).collect();
         let mut times: Vec<(f64, &str)> = own.iter().filter_map(|at| Some((at.seconds?, at.event.as_str()))).collect();
         times.sort_by(|one, other| one.0.total_cmp(&other.0));
         let height = |count: usize| bottom - (bottom - top) * count as f64 / own.len().max(1) as f64;

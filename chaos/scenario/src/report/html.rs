@@ -1,17 +1,18 @@
 //! The report as one page without scripts or links: it can be mailed, or kept as a build's artifact.
 
 use super::{Report, chart, escape, timeline};
-use crate::verdict::{Kind, Verdict, good_latencies, percentile, time};
+use crate::verdict::{Kind, Skipped, Verdict, good_latencies, percentile, time};
 
 const STYLE: &str = include_str!("style.css");
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 pub(super) fn render(report: &Report) -> String {
-    let (name, (class, word)) = (escape(&report.name), badge(report.passed));
+    let name = escape(&report.name);
+    let (class, word) = badge(report.passed, (!report.passed && report.failures() == 0).then_some(Skipped::Incomplete));
     let (description, command, started) =
         (escape(&report.description), escape(&report.command), escape(&report.started));
     let (total, duration, seed) = (report.verdicts.len(), report.recording.duration, report.seed);
-    let held = total - report.failures();
+    let held = report.verdicts.iter().filter(|verdict| verdict.passed).count();
     let (timeline, distribution) = (timeline::render(report), chart::distribution(report));
     let (faults, expectations): (Vec<&Verdict>, Vec<&Verdict>) =
         report.verdicts.iter().partition(|at| at.kind == Kind::Fault);
@@ -48,8 +49,12 @@ pub(super) fn render(report: &Report) -> String {
     )
 }
 
-fn badge(passed: bool) -> (&'static str, &'static str) {
-    if passed { ("pass", "passed") } else { ("fail", "failed") }
+fn badge(passed: bool, skipped: Option<Skipped>) -> (&'static str, &'static str) {
+    match skipped {
+        Some(why) => ("skip", why.words()),
+        None if passed => ("pass", "passed"),
+        None => ("fail", "failed"),
+    }
 }
 
 fn table(head: &[&str], rows: &[Vec<String>]) -> String {
@@ -63,7 +68,7 @@ fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 
 fn verdicts(verdicts: &[&Verdict], detail: &str) -> String {
     let rows = verdicts.iter().map(|verdict| {
-        let (class, word) = badge(verdict.passed);
+        let (class, word) = badge(verdict.passed, verdict.skipped);
         let line = verdict.line.map_or_default(|line| line.to_string());
         vec![
             format!(r#"<span class="badge {class}">{word}</span>"#),
@@ -80,6 +85,9 @@ fn excerpts(report: &Report) -> String {
         let recovery =
             fault.recovery.map_or("not seen healthy again".to_owned(), |own| format!("healthy after {}", time(own)));
         let (title, lines) = (escape(&fault.title), escape(&fault.excerpt.join("\n")));
+        if lines.is_empty() {
+            return format!("<div>Fault {number}, {title}: {recovery}</div>");
+        }
         format!("<details><summary>Fault {number}, {title}: {recovery}</summary><pre>{lines}</pre></details>")
     });
     each.collect::<Vec<_>>().join("\n")
@@ -88,7 +96,7 @@ fn excerpts(report: &Report) -> String {
 fn loads(report: &Report) -> String {
     let rows = report.recording.loads.iter().map(|load| {
         let good = good_latencies(&load.requests);
-        let failovers = report.failovers.iter().filter(|failover| failover.load == load.name);
+        let failovers = report.outages().filter(|failover| failover.load == load.name);
         let failovers: Vec<f64> = failovers.map(|failover| failover.seconds.unwrap_or(f64::INFINITY)).collect();
         let cell = |values: &[f64], rank| match percentile(values.to_vec(), rank) {
             Some(seconds) if seconds.is_finite() => time(seconds),

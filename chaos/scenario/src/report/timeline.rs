@@ -83,7 +83,7 @@ impl Timeline<'_> {
         let mut row_ends: Vec<f64> = Vec::new();
         for (index, fault) in self.faults.iter().enumerate() {
             let [left, right] = self.between(fault.start, fault.end);
-            let title = format!("{} {}", index + 1, fault.title);
+            let title = format!("{} {}{}", index + 1, fault.title, if fault.cut_short { " (cut short)" } else { "" });
             let text = if self.faults.len() > MAX_TITLED_FAULTS { (index + 1).to_string() } else { title.clone() };
             let width = text.chars().count() as f64 * CHARACTER_WIDTH + 8.0;
 

@@ -212,6 +212,9 @@ fn read_fault(entry: &Entry, fields: Fields<'_>) -> Checked<Fault> {
         ),
         Action::Drain => (matches!(target, Target::Zone(_) | Target::Node(Some(_))), "zone/NAME or node/NAME"),
         Action::Isolate => (matches!(target, Target::Pods(_)), "pods/SELECTOR"),
+        Action::Upgrade | Action::ClockJump { .. } if matches!(target, Target::Host(_)) => {
+            (false, "a member, node, zone or cluster")
+        }
         _ => (target.selector().is_none(), "a member, node, zone or cluster"),
     };
     if !takes_it {

@@ -7,8 +7,9 @@ use quorate_api::selector::LabelSelector;
 use super::topology::{HUB, Role, Topology};
 use crate::yaml::{Checked, Node, Typed};
 
-const FORMS: &str = "leader, follower, member, node, leader-zone, hub, all, member/NAME, node/NAME, zone/NAME, \
-                     cluster/NAME, leader/CLUSTER, follower/CLUSTER, pod/SELECTOR, pods/SELECTOR, zone-of/SELECTOR";
+const FORMS: &str = "leader, follower, member, node, leader-zone, hub, all, member/NAME, node/NAME, host/NAME, zone/NAME, \
+                     cluster/NAME, leader/CLUSTER, follower/CLUSTER, pod/SELECTOR, pods/SELECTOR, \
+                     30%/SELECTOR, zone-of/SELECTOR";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Target {
@@ -18,6 +19,8 @@ pub(crate) enum Target {
     /// Without a name, one is drawn from the seed.
     Member(Option<String>),
     Node(Option<String>),
+    /// By its DNS name.
+    Host(String),
     Zone(String),
     LeaderZone,
     /// The zone of a matching pod, such as a database's primary. Of several, one is drawn from the seed.
@@ -27,6 +30,8 @@ pub(crate) enum Target {
     All,
     /// One of the matching pods, drawn from the seed.
     Pod(LabelSelector),
+    /// This percentage of them, rounded up.
+    Share(usize, LabelSelector),
     Pods(LabelSelector),
 }
 
@@ -39,6 +44,7 @@ impl Target {
             ("follower", name) => Self::Follower(name),
             ("member", name) => Self::Member(name),
             ("node", name) => Self::Node(name),
+            ("host", Some(name)) => Self::Host(name.trim_end_matches('.').to_ascii_lowercase()),
             ("zone", Some(name)) => Self::Zone(name),
             ("leader-zone", None) => Self::LeaderZone,
             ("zone-of", Some(text)) => Self::ZoneOf(selector(node, &text)?),
@@ -47,13 +53,26 @@ impl Target {
             ("all", None) => Self::All,
             ("pod", Some(text)) => Self::Pod(selector(node, &text)?),
             ("pods", Some(text)) => Self::Pods(selector(node, &text)?),
+            (share, Some(text)) if share.ends_with('%') => match share.trim_end_matches(['%', ' ']).parse() {
+                Ok(percent @ 1..=100) => Self::Share(percent, selector(node, &text)?),
+                _ => return node.refuse(format!("{share:?} is no share of pods; use a whole number from 1% to 100%")),
+            },
             _ => return node.refuse(format!("unknown target {text:?}; use one of: {FORMS}")),
         })
     }
 
     pub(crate) fn selector(&self) -> Option<&LabelSelector> {
         match self {
-            Self::Pod(selector) | Self::Pods(selector) => Some(selector),
+            Self::Pod(selector) | Self::Share(_, selector) | Self::Pods(selector) => Some(selector),
+            _ => None,
+        }
+    }
+
+    /// How many of so many matching pods are drawn, unless it is all that match at any time.
+    pub(crate) fn draws(&self, matching: usize) -> Option<usize> {
+        match self {
+            Self::Pod(_) => Some(1),
+            Self::Share(percent, _) => Some((matching * percent).div_ceil(100)),
             _ => None,
         }
     }
@@ -83,6 +102,13 @@ impl Target {
                 .unwrap_or_default(),
             Self::Member(name) => machines(Role::Member, "member", name)?,
             Self::Node(name) => machines(Role::Node, "node", name)?,
+            Self::Host(name) => {
+                let found = topology.select(|machine| machine.host.as_ref().is_some_and(|host| host.name == *name));
+                if found.is_empty() {
+                    return Err(unknown("host", name, &topology.hosts().map(|it| it.name.clone()).collect::<Vec<_>>()));
+                }
+                vec![found]
+            }
             Self::Zone(name) if topology.zones.contains(name) => vec![zone(name)],
             Self::Zone(name) => return Err(unknown("zone", name, &topology.zones)),
             Self::LeaderZone => topology.members(0).iter().map(|index| zone(&topology.machines[*index].zone)).collect(),
@@ -92,10 +118,10 @@ impl Target {
             }
             Self::Cluster(_) | Self::Hub => {
                 let index = cluster(topology, Some(if let Self::Cluster(name) = self { name } else { HUB }))?;
-                vec![topology.select(|machine| machine.cluster == index)]
+                vec![topology.select(|machine| machine.cluster == index && machine.role != Role::Host)]
             }
-            Self::All => vec![topology.select(|_| true)],
-            Self::Pod(_) | Self::Pods(_) => {
+            Self::All => vec![topology.select(|machine| machine.role != Role::Host)],
+            Self::Pod(_) | Self::Share(..) | Self::Pods(_) => {
                 return Err(format!("{self} is not a machine; name a member, node or zone"));
             }
         };
@@ -143,6 +169,7 @@ impl fmt::Display for Target {
             Self::Follower(name) => ("follower", name.clone()),
             Self::Member(name) => ("member", name.clone()),
             Self::Node(name) => ("node", name.clone()),
+            Self::Host(name) => ("host", Some(name.clone())),
             Self::Zone(name) => ("zone", Some(name.clone())),
             Self::LeaderZone => ("leader-zone", None),
             Self::ZoneOf(selector) => ("zone-of", Some(selector.to_string())),
@@ -150,6 +177,7 @@ impl fmt::Display for Target {
             Self::Hub => (HUB, None),
             Self::All => ("all", None),
             Self::Pod(selector) => ("pod", Some(selector.to_string())),
+            Self::Share(percent, selector) => return write!(out, "{percent}%/{selector}"),
             Self::Pods(selector) => ("pods", Some(selector.to_string())),
         };
         out.write_str(kind)?;

@@ -54,6 +54,9 @@ fn a_bad_fault_is_refused_with_its_line_and_the_next_step() {
         ("{kill: boss, for: 1s}", "3: unknown target \"boss\"; use one of: leader,"),
         ("{kill: node/n9, for: 1s}", "3: unknown node \"n9\"; use one of: node-1, node-2, node-3"),
         ("{kill: zone/d, for: 1s}", "3: unknown zone \"d\"; use one of: a, b, c"),
+        ("{kill: host/db, for: 1s}", "3: unknown host \"db\": the topology has no hosts"),
+        ("{clockJump: host/db, by: 9s, for: 1s}", "3: clockJump cannot target host/db"),
+        ("kill: 0%/app=web", "3: \"0%\" is no share of pods"),
         ("{kill: hub, for: 1s}", "3: the topology is a single cluster"),
         ("{kill: zone-of/, for: 1s}", "3: the label selector is empty"),
         ("{drain: zone-of/app=db, for: 1s}", "3: drain cannot target zone-of/app=db"),
@@ -245,4 +248,18 @@ fn a_tilde_begins_a_path_in_a_home_directory() {
     let expanded = &scenario.images[0].value;
     assert!(expanded.starts_with('/') && *expanded == scenario.manifests[0].value, "{expanded}");
     assert_eq!(scenario.topology.unwrap().value.node_flags, [format!("--a={expanded}"), "--b=c~/d".to_owned()]);
+}
+
+#[test]
+fn a_host_is_hit_by_its_name_and_with_its_zone_but_not_with_the_cluster() {
+    let text = "topology:\n  hosts:\n  - {name: DB.example.com., image: db, port: 1, zone: b}\n  \
+                - {name: pay, image: pay, port: 1}\nfaults: [{kill: host/db.example.com, for: 1s}]";
+    let topology = checked(text, OWN).unwrap().topology.unwrap().value;
+    let names = |target: target::Target| topology.names(&target.candidates(&topology).unwrap().concat()).join(" ");
+
+    assert_eq!(names(target::Target::Host("pay".to_owned())), "pay");
+    assert_eq!(names(target::Target::Zone("b".to_owned())), "member-2 node-2 db.example.com");
+    assert!(names(target::Target::All).ends_with("node-3"));
+    assert_refused(&text.replace("name: pay", "name: db.example.com"), OWN, "4: the name \"db.example.com\" is taken");
+    assert_refused(&text.replace("name: pay", "name: http://pay"), OWN, "4: invalid DNS name");
 }

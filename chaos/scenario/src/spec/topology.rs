@@ -1,7 +1,8 @@
-//! The clusters that a scenario builds. Every member and every node is a machine of its own.
+//! The clusters that a scenario builds. Every member, node and outside host is a machine of its own.
 
 use std::time::Duration;
 
+use super::host::{self, Host};
 use crate::yaml::{Checked, Fields, Node, Typed};
 
 pub(crate) const HUB: &str = "hub";
@@ -15,14 +16,18 @@ const MAX_NAME: usize = 20;
 pub(crate) enum Role {
     Member,
     Node,
+    Host,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) role: Role,
+    /// Means nothing for a host.
     pub(crate) cluster: usize,
+    /// Empty for a host that is in none.
     pub(crate) zone: String,
+    pub(crate) host: Option<Host>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -51,8 +56,13 @@ impl Topology {
         self.select(|machine| machine.cluster == cluster && machine.role == Role::Member)
     }
 
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &Host> {
+        self.machines.iter().filter_map(|machine| machine.host.as_ref())
+    }
+
     pub(crate) fn names(&self, machines: &[usize]) -> Vec<String> {
-        machines.iter().map(|index| self.machines[*index].name.clone()).collect()
+        let machines = machines.iter().map(|index| &self.machines[*index]);
+        machines.map(|machine| machine.host.as_ref().map_or(&machine.name, |host| &host.name).clone()).collect()
     }
 
     pub(crate) fn round_trip(&self, one: usize, other: usize) -> Duration {
@@ -85,9 +95,27 @@ impl Topology {
                 role,
                 cluster: self.clusters.len(),
                 zone: zones[index % zones.len()].clone(),
+                host: None,
             }));
         }
         self.clusters.push(name.to_owned());
+        Ok(())
+    }
+
+    fn add_host(&mut self, node: &Node) -> Checked<()> {
+        let host = host::read(node)?;
+        if self.hosts().any(|other| other.name == host.name) {
+            return node.refuse(format!("the name {:?} is taken; choose another", host.name));
+        }
+
+        let zone = node.fields("a host", &host::KEYS)?.get("zone").map(|zone| zone.text().and(self.known_zones(zone)));
+        self.machines.push(Machine {
+            name: format!("host-{}", self.hosts().count() + 1),
+            role: Role::Host,
+            cluster: 0,
+            zone: zone.transpose()?.unwrap_or_default().concat(),
+            host: Some(host),
+        });
         Ok(())
     }
 
@@ -109,7 +137,18 @@ impl Topology {
 }
 
 pub(super) fn read(node: &Node) -> Checked<Topology> {
-    let keys = ["zones", "roundTrip", "roundTrips", "members", "nodes", "hub", "clusters", "memberFlags", "nodeFlags"];
+    let keys = [
+        "zones",
+        "roundTrip",
+        "roundTrips",
+        "members",
+        "nodes",
+        "hub",
+        "clusters",
+        "hosts",
+        "memberFlags",
+        "nodeFlags",
+    ];
     let fields = node.fields("the topology", &keys)?;
     let time = |node: &Node| node.duration_in(Duration::ZERO..=MAX_ROUND_TRIP);
     let mut topology = Topology {
@@ -134,8 +173,9 @@ pub(super) fn read(node: &Node) -> Checked<Topology> {
     } else {
         topology.add_cluster("", fields, [3, 3])?;
     }
+    fields.each("hosts", |host| topology.add_host(host))?;
     if topology.machines.len() > MAX_MACHINES {
-        return node.refuse(format!("more than {MAX_MACHINES} members and nodes; use fewer"));
+        return node.refuse(format!("more than {MAX_MACHINES} members, nodes and hosts; use fewer"));
     }
     Ok(topology)
 }

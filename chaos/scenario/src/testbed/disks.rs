@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use quorate_lab::disk::Disk;
 
+use super::hosts;
 use crate::spec::topology::{Machine, Role};
 
 /// Where a node keeps claims and `emptyDir` volumes. Its images stay outside: containerd does not sync what it unpacks.
@@ -44,6 +45,10 @@ impl Disks {
             for directory in VOLUME_DIRECTORIES {
                 volumes.push(mount(format!("{name}-{directory}.img"), root.join(directory))?);
             }
+        }
+        if loses_power && machine.role == Role::Host {
+            DirBuilder::new().recursive(true).mode(0o700).create(&data_dir)?;
+            volumes.push(mount(format!("{name}-volume.img"), data_dir.join(hosts::DISK))?);
         }
 
         Ok(Self { data_dir, volumes, data })

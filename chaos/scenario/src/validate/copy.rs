@@ -10,6 +10,9 @@ pub(crate) fn check(scenario: &Scenario) -> Checked<()> {
     if let Some(topology) = scenario.topology.as_ref().filter(|topology| topology.value.is_federation()) {
         return refuse(topology.line, "a snapshot holds one cluster; remove `hub` and `clusters`, or --from-snapshot");
     }
+    if let Some(host) = scenario.topology.iter().find_map(|topology| topology.value.hosts().next()) {
+        return refuse(host.line, "the pods of a copy are simulated and call no host; remove `hosts`");
+    }
     if let Some(operator) = &scenario.operator {
         return refuse(operator.line, "an operator is not tested on a copy; remove `operator`, or --from-snapshot");
     }

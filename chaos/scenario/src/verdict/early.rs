@@ -6,7 +6,7 @@ use crate::recording::Recording;
 use crate::spec::Scenario;
 use crate::spec::expectation::Expectation;
 
-/// The first such expectation, with its counterexample. The requests must be in the order of their starts, and
+/// The first such expectation, without its counterexample: only the whole recording gives the final one. The requests must be in the order of their starts, and
 /// `recording.duration` is the present. The run is expected to last for at most `seconds_left` more.
 pub(crate) fn failure(scenario: &Scenario, recording: &Recording, seconds_left: f64) -> Option<String> {
     let failovers = failover::measure(recording);
@@ -15,9 +15,9 @@ pub(crate) fn failure(scenario: &Scenario, recording: &Recording, seconds_left: 
         if !is_lost(expectation, recording, &failovers, rate.unwrap_or_default() * seconds_left) {
             return None;
         }
-        let Counterexample(at, detail) = check(expectation, recording, &failovers).err()?;
+        let Counterexample(at, _) = check(expectation, recording, &failovers).err()?;
         // Without a time, nothing has been checked so far.
-        at.map(|_| format!("\"{expectation}\" has failed: {detail}"))
+        at.map(|_| format!("\"{expectation}\" has failed"))
     })
 }
 

@@ -1,0 +1,49 @@
+//! What the clean runs showed after each step, by which a trial can tell that the operator is done without waiting for it
+//! to be quiet.
+//!
+//! The steps of the fault and the last one get the whole wait, and so does every step of a run that confirms a finding.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::compare;
+use super::runner::Run;
+use super::trial::{Position, Trial};
+use crate::trace::State;
+
+/// By the line of the step in the trial's scenario.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Baseline(BTreeMap<usize, Expected>);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Expected {
+    /// Of the operator during the step. One that came later would be counted as a write of the next step.
+    pub(crate) writes: usize,
+    states: [State; 2],
+}
+
+impl Baseline {
+    pub(super) fn of(trial: &Trial, lines: &BTreeMap<usize, Position>, clean: [&Run; 2]) -> Self {
+        let faulted = trial.faulted_steps();
+        let expected = |(line, position): (&usize, &Position)| {
+            let Position::Step(step) = *position else { return None };
+            let checkpoints = clean.map(|run| &run.checkpoints[step].1);
+            let writes = checkpoints[0].writes.len().max(checkpoints[1].writes.len());
+
+            let needs_wait = faulted.contains(&step) || trial.steps.last() == Some(&step);
+            (!needs_wait).then(|| (*line, Expected { writes, states: checkpoints.map(|it| it.state.clone()) }))
+        };
+        Self(lines.iter().filter_map(expected).collect())
+    }
+
+    pub(crate) fn after(&self, line: usize) -> Option<&Expected> {
+        self.0.get(&line)
+    }
+}
+
+impl Expected {
+    pub(crate) fn matches(&self, state: &State) -> bool {
+        compare::differences(self.states.each_ref(), state, &[]).is_empty()
+    }
+}
