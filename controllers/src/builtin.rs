@@ -44,6 +44,7 @@ pub(crate) mod resourcequota;
 mod revisions;
 mod roles;
 mod rootca;
+mod scale;
 mod serviceaccount;
 mod servicecidr;
 mod slices;
@@ -90,7 +91,7 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(job::orphans::controller()),
         Box::new(cronjob::controller()),
         Box::new(autoscaler::Autoscaler::new(settings, env)),
-        Box::new(disruption::controller()),
+        Box::new(disruption::Disruption::new(settings, env)),
         Box::new(endpoints::controller()),
         Box::new(endpointslice::controller()),
         Box::new(mirror::controller()),
@@ -185,6 +186,13 @@ fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
     let map = value.and_then(Value::as_object);
     let pairs = map.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
     pairs.collect()
+}
+
+/// The condition that says why a pod is about to be deleted.
+fn disruption_target(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Value {
+    let mut condition = quorate_api::condition::new("DisruptionTarget", "True", reason, message, seconds(now));
+    condition["observedGeneration"] = json!(pod.generation());
+    condition
 }
 
 /// The API's form of a time: whole seconds.

@@ -18,7 +18,8 @@ use self::decision::{Decision, Obstacle};
 use self::history::History;
 use self::members::{Clusters, Members};
 use self::proposal::{Proposal, Workload};
-use self::source::{Scale, Source};
+use self::source::Source;
+use super::scale::Scale;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
@@ -107,7 +108,7 @@ impl Autoscaler {
 
     async fn evaluate(&self, pass: &Pass, hpa: &HorizontalPodAutoscaler, clusters: Option<Clusters>) -> Plan {
         let decision = Decision::new(hpa, pass.now, pass.grace.now(pass.now).as_second(), pass.last_failure.clone());
-        let scale = self.source.scale(hpa.namespace(), &hpa.spec.scale_target_ref).await;
+        let scale = self.source.api.scale(hpa.namespace(), &hpa.spec.scale_target_ref).await;
         let selector = scale.as_ref().ok().and_then(|scale| selector_of(scale).ok());
         {
             let mut all = self.memory();

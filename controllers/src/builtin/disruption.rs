@@ -4,25 +4,34 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use quorate_api::int_or_string::IntOrString;
 use quorate_api::name::ObjectKey;
 use quorate_api::selector::LabelSelector;
+use quorate_env::Env;
 use serde_json::{Map, Value, json};
 
+use super::scale::Reader;
 use super::{reference, seconds};
-use crate::control_loop::{Pass, Pure};
+use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
+use crate::objects::autoscaling::ObjectRef;
 use crate::objects::{BudgetStatus, Condition, Pod, PodDisruptionBudget, Projected, condition};
 use crate::plan::{Action, Event, Plan, Target};
+use crate::settings::Settings;
 
 #[cfg(test)]
 mod tests;
 
 /// How long an eviction that was granted may take to show.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(120);
+/// Custom resources are not watched, so their size is read again this often.
+const SCALE_PERIOD: Duration = Duration::from_secs(30);
+const ACCOUNT: &str = "disruption-controller";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 #[derive(Clone, Debug)]
@@ -33,15 +42,88 @@ struct Observed {
     expected: Result<i32, String>,
 }
 
-pub(crate) fn controller() -> Pure {
-    Pure {
-        name: "disruption",
-        kind: Kind::PodDisruptionBudget,
-        account: "disruption-controller",
-        component: "controllermanager",
-        wakes,
-        plan: |pass, key| observe(pass, key).map_or_else(Plan::nothing, |observed| plan(&observed, pass.now)),
+pub(crate) struct Disruption {
+    scales: Reader,
+}
+
+impl Controller for Disruption {
+    fn name(&self) -> &'static str {
+        "disruption"
     }
+
+    fn account(&self) -> &'static str {
+        ACCOUNT
+    }
+
+    fn component(&self) -> &'static str {
+        "controllermanager"
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::PodDisruptionBudget, key)
+    }
+
+    fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+        wakes(cache, change)
+    }
+
+    fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
+        Box::pin(async move {
+            let Some(budget) = pass.cache.budgets.get(&key) else { return Ok(Plan::nothing()) };
+            let selector = selector(&budget);
+            let pods = pass.cache.pods.labelled(budget.namespace(), |labels| selector.matches(labels));
+
+            let counted = if needs_sizes(&budget) { &pods[..] } else { &[] };
+            let is_polled = counted.iter().filter_map(|pod| pod.controller()).any(is_custom);
+            let expected = self.expected(&pass.cache, counted).await;
+
+            let mut plan = plan(&Observed { budget, pods, expected }, pass.now);
+            if is_polled {
+                plan.look_again_in(SCALE_PERIOD);
+            }
+            Ok(plan)
+        })
+    }
+}
+
+impl Disruption {
+    pub(crate) fn new(settings: &Settings, env: &Env) -> Self {
+        Self { scales: Reader::new((settings.client_for)(ACCOUNT), env.clock.clone()) }
+    }
+
+    /// Each manager counts once, by the size it is asked for; pods without one do not count.
+    async fn expected(&self, cache: &Cache, pods: &[Arc<Pod>]) -> Result<i32, String> {
+        let by_owner: BTreeMap<_, _> = pods.iter().filter_map(|pod| Some((&pod.controller()?.uid, pod))).collect();
+
+        let mut sizes = BTreeMap::new();
+        for (pod, owner) in by_owner.into_values().filter_map(|pod| Some((pod, pod.controller()?))) {
+            let found = match owner.kind.as_str() {
+                _ if is_custom(owner) => self.custom_scale(pod.namespace(), owner).await?,
+                "DaemonSet" => return Err("daemonsets.apps does not implement the scale subresource".to_owned()),
+                "Job" => return Err("jobs.batch does not implement the scale subresource".to_owned()),
+                _ => scale(cache, pod.namespace(), owner),
+            };
+            sizes.extend([found.ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))?]);
+        }
+        Ok(sizes.into_values().fold(0, i32::saturating_add))
+    }
+
+    async fn custom_scale(&self, namespace: &str, owner: &OwnerReference) -> Result<Option<(String, i32)>, String> {
+        let OwnerReference { api_version, kind, name, uid, .. } = owner.clone();
+        let scale = self.scales.scale(namespace, &ObjectRef { api_version, kind, name }).await;
+        let scale = scale.map_err(|why| format!("cannot read the scale of {} {}: {why}", owner.kind, owner.name))?;
+
+        Ok((scale.uid == uid).then(|| (uid, i32::try_from(scale.wanted).unwrap_or(i32::MAX))))
+    }
+}
+
+/// By its group, since operators have kinds such as `StatefulSet` too.
+fn is_custom(owner: &OwnerReference) -> bool {
+    owner.api_version.split_once('/').is_some_and(|(group, _)| !["apps", "batch", "extensions"].contains(&group))
+}
+
+fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
+    budget.spec.max_unavailable.is_some() || matches!(budget.spec.min_available, Some(IntOrString::String(_)))
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
@@ -67,26 +149,6 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
 
 fn selector(budget: &PodDisruptionBudget) -> LabelSelector {
     LabelSelector::from_json(budget.spec.selector.as_ref()).unwrap_or_else(|_| LabelSelector::nothing())
-}
-
-fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
-    let budget = pass.cache.budgets.get(key)?;
-    let selector = selector(&budget);
-    let pods = pass.cache.pods.labelled(budget.namespace(), |labels| selector.matches(labels));
-    let expected = expected(&pass.cache, &pods);
-    Some(Observed { budget, pods, expected })
-}
-
-/// Each manager counts once, by the size it is asked for; pods without one do not count.
-fn expected(cache: &Cache, pods: &[Arc<Pod>]) -> Result<i32, String> {
-    let mut sizes: BTreeMap<String, i32> = BTreeMap::new();
-    for pod in pods {
-        let Some(owner) = pod.controller() else { continue };
-        let (uid, size) = scale(cache, pod.namespace(), owner)
-            .ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))?;
-        sizes.insert(uid, size);
-    }
-    Ok(sizes.into_values().fold(0, i32::saturating_add))
 }
 
 fn scale(cache: &Cache, namespace: &str, owner: &OwnerReference) -> Option<(String, i32)> {

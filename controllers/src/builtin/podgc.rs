@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use serde_json::{Value, json};
 
-use super::seconds;
+use super::disruption_target;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
@@ -180,8 +180,7 @@ fn plan(pod: &Pod, node_missing_for: Option<Duration>, now: Timestamp) -> Plan {
         return Plan { actions: Vec::new(), look_again: Some(QUARANTINE.saturating_sub(passed)) };
     }
     let message = "PodGC: node no longer exists";
-    let why =
-        json!([quorate_api::condition::new("DisruptionTarget", "True", "DeletionByPodGC", message, seconds(now))]);
+    let why = json!([disruption_target(pod, "DeletionByPodGC", message, now)]);
     // The cache may not show a node that has registered again.
     let confirm = Action::ConfirmAbsent { target: Target::cluster(Kind::Node.resource(), &pod.spec.node_name) };
     Plan::of([confirm].into_iter().chain(fail(pod, why)).chain([delete]).collect())

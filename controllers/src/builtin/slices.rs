@@ -69,6 +69,7 @@ pub(crate) fn reconcile(
 ) -> Vec<Action> {
     let mut kept = BTreeSet::new();
     let mut actions = Vec::new();
+    let mut lacking = Vec::new();
     for group in groups {
         let fits = |slice: &&Arc<EndpointSlice>| {
             slice.address_type == group.address_type && sorted(slice.ports.clone()) == group.ports
@@ -84,15 +85,22 @@ pub(crate) fn reconcile(
             }
             used = true;
             kept.insert(slice.name().to_owned());
-            actions.extend(update(owner, slice, &endpoints, now));
+            actions.extend(update(owner, slice, &group.ports, &endpoints, now));
         }
         let missing: Vec<&[Endpoint]> =
             if rest.is_empty() && !used { vec![&[]] } else { rest.chunks(MAX_ENDPOINTS).collect() };
-        for endpoints in missing {
-            actions.push(create(owner, &group.address_type, &group.ports, endpoints, now));
+        lacking.extend(missing.into_iter().map(|own| (group.address_type.clone(), group.ports.clone(), own.to_vec())));
+    }
+
+    // One write in place of two, so that no reader sees both slices or neither.
+    let mut spare: Vec<_> = slices.iter().filter(|slice| !kept.contains(slice.name())).collect();
+    for (address_type, ports, endpoints) in lacking {
+        match spare.iter().position(|slice| slice.address_type == address_type) {
+            Some(position) => actions.extend(update(owner, spare.remove(position), &ports, &endpoints, now)),
+            None => actions.push(create(owner, &address_type, &ports, &endpoints, now)),
         }
     }
-    actions.extend(slices.iter().filter(|slice| !kept.contains(slice.name())).map(|slice| delete(slice)));
+    actions.extend(spare.into_iter().map(|slice| delete(slice)));
     actions
 }
 
@@ -134,7 +142,13 @@ fn labels(owner: &SliceOwner) -> BTreeMap<String, String> {
     labels
 }
 
-fn update(owner: &SliceOwner, slice: &EndpointSlice, endpoints: &[Endpoint], now: jiff::Timestamp) -> Option<Action> {
+fn update(
+    owner: &SliceOwner,
+    slice: &EndpointSlice,
+    ports: &[EndpointPort],
+    endpoints: &[Endpoint],
+    now: jiff::Timestamp,
+) -> Option<Action> {
     let labels = labels(owner);
     let mut body = json!({});
     if slice.labels() != &labels {
@@ -145,7 +159,11 @@ fn update(owner: &SliceOwner, slice: &EndpointSlice, endpoints: &[Endpoint], now
             body["metadata"]["labels"][key] = json!(value);
         }
     }
-    if !same(slice, endpoints) {
+    let has_other_ports = sorted(slice.ports.clone()) != ports;
+    if has_other_ports {
+        body["ports"] = json!(ports);
+    }
+    if has_other_ports || !same(slice, endpoints) {
         body["endpoints"] = json!(endpoints);
         body["metadata"]["annotations"] = json!({LAST_CHANGE: seconds(now)});
     }

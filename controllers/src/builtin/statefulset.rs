@@ -201,11 +201,15 @@ fn status(row: &Row<'_>) -> StatefulSetStatus {
     let count = |wanted: &dyn Fn(&Pod) -> bool| {
         i32::try_from(pods.iter().filter(|pod| wanted(pod)).count()).unwrap_or(i32::MAX)
     };
+    // As upstream, a terminating pod counts until it ceases to be ready.
+    let is_ready = |pod: &Pod| pod.status.phase == "Running" && pod.is_ready();
     let mut status = StatefulSetStatus {
         observed_generation: row.set.generation(),
         replicas: count(&|_| true),
-        ready_replicas: count(&|pod| Row::is_healthy(pod)),
-        available_replicas: count(&|pod| row.is_available(pod)),
+        ready_replicas: count(&is_ready),
+        available_replicas: count(&|pod| {
+            is_ready(pod) && pod.availability(row.set.spec.min_ready_seconds, row.now).is_ok()
+        }),
         current_replicas: count(&|pod| !pod.is_deleting() && revision_of(pod) == row.current.name),
         updated_replicas: count(&|pod| !pod.is_deleting() && revision_of(pod) == row.update.name),
         current_revision: row.current.name.clone(),

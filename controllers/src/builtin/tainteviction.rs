@@ -7,12 +7,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
-use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use serde_json::json;
 
 use super::nodefit::tolerates;
-use super::{reference, seconds};
+use super::{disruption_target, reference};
 use crate::census::Census;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change, Delta, parse_revision};
@@ -238,7 +237,7 @@ fn deadline(pod: &Pod, taints: &[(Taint, Timestamp)]) -> Deadline {
 fn evict(pod: &Pod, now: Timestamp) -> Vec<Action> {
     let target = || Target::namespaced(Kind::Pod.resource(), pod.namespace(), pod.name());
     let message = "Taint manager: deleting due to NoExecute taint";
-    let why = condition::new("DisruptionTarget", "True", "DeletionByTaintManager", message, seconds(now));
+    let why = disruption_target(pod, "DeletionByTaintManager", message, now);
     let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [why]}});
     let note = Event {
         about: reference(Kind::Pod, pod),

@@ -74,7 +74,7 @@ fn packaged() -> Vec<Suite> {
         ("kube-rs".into(), Body::Code(kube_rs::verbs_and_streams)),
         ("kube-rs failover".into(), Body::Code(kube_rs::failover)),
     ]);
-    let scripts = ["batch", "device-claims", "gangs"]
+    let scripts = ["batch", "custom-budget", "device-claims", "gangs"]
         .map(|name| (format!("scheduling: {name}"), Body::Script(name, || Ok(Vec::new()))));
     let mut scheduling = Vec::from(scripts);
     scheduling.extend(

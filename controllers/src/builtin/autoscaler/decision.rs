@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::history::History;
 use super::proposal::Proposal;
-use super::source::Scale;
+use crate::builtin::scale::Scale;
 use crate::builtin::{reference, seconds, target, whole_second};
 use crate::control_loop::PodFailure;
 use crate::kind::Kind;

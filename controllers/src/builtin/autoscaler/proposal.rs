@@ -8,7 +8,8 @@ use jiff::Timestamp;
 use quorate_api::quantity::{Format, Quantity};
 use serde_json::{Value, json};
 
-use super::source::{Sample, Scale, milli};
+use super::source::{Sample, milli};
+use crate::builtin::scale::Scale;
 use crate::objects::autoscaling::{AutoscalerSpec, MetricSource, MetricSpec, ScalingRules};
 use crate::objects::{Pod, Projected, Resources};
 

@@ -1,6 +1,4 @@
-//! What an autoscaler reads from the API: its target's scale, and the three metrics APIs. Errors are for its events.
-
-use std::time::Duration;
+//! What an autoscaler reads from the API: pods, and the three metrics APIs. Errors are for its events.
 
 use jiff::Timestamp;
 use quorate_api::quantity::Quantity;
@@ -9,30 +7,18 @@ use quorate_env::Clock;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::executor::{escaped, object_path};
-use crate::kind::{Kind, ResourceType};
+use crate::builtin::scale::{Reader, items, text};
+use crate::executor::escaped;
+use crate::kind::Kind;
 use crate::objects::Pod;
 use crate::objects::autoscaling::{MetricSource, MetricSpec, ObjectRef};
-use crate::plan::Target;
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 const RESOURCE_METRICS: &str = "metrics.k8s.io";
 const CUSTOM_METRICS: &str = "custom.metrics.k8s.io";
 const EXTERNAL_METRICS: &str = "external.metrics.k8s.io";
 
 pub(super) struct Source {
-    client: kube::Client,
-    clock: Clock,
-}
-
-#[derive(Debug)]
-pub(super) struct Scale {
-    pub(super) target: Target,
-    /// `spec.replicas`
-    pub(super) wanted: i64,
-    /// `status.replicas`
-    pub(super) existing: i64,
-    pub(super) selector: String,
+    pub(super) api: Reader,
 }
 
 #[derive(Debug)]
@@ -47,92 +33,27 @@ pub(super) struct Sample {
 
 impl Source {
     pub(super) fn new(client: kube::Client, clock: Clock) -> Self {
-        Self { client, clock }
+        Self { api: Reader::new(client, clock) }
     }
 
     /// The same for another cluster.
     pub(super) fn through(&self, client: kube::Client) -> Self {
-        Self { client, clock: self.clock.clone() }
+        Self { api: self.api.through(client) }
     }
 
     pub(super) async fn pods(&self, namespace: &str, selector: &str) -> Result<Vec<Pod>, String> {
         let list =
-            self.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={}", escaped(selector))).await?;
+            self.api.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={}", escaped(selector))).await?;
         items(&list["items"]).map(|pod| Pod::deserialize(pod).map_err(|error| error.to_string())).collect()
-    }
-
-    async fn get(&self, path: &str) -> Result<Value, String> {
-        let request = http::Request::get(path).body(Vec::new()).map_err(|error| error.to_string())?;
-        match self.clock.timeout(ANSWER_LIMIT, self.client.request::<Value>(request)).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(kube::Error::Api(status))) => Err(status.message.trim().to_owned()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_elapsed) => Err(format!("no answer within {} s", ANSWER_LIMIT.as_secs())),
-        }
-    }
-
-    pub(super) async fn scale(&self, namespace: &str, of: &ObjectRef) -> Result<Scale, String> {
-        let target = Target::namespaced(self.resource(of).await?, namespace, &of.name);
-        if !target.resource.namespaced {
-            return Err(format!("{} is not a namespaced kind", of.kind));
-        }
-        let scale = self.get(&object_path(&target, Some("scale"))).await?;
-        Ok(Scale {
-            target,
-            wanted: scale["spec"]["replicas"].as_i64().unwrap_or(0),
-            existing: scale["status"]["replicas"].as_i64().unwrap_or(0),
-            selector: text(&scale["status"]["selector"]).to_owned(),
-        })
-    }
-
-    /// The resource of a kind. The version in the reference does not matter: it may have been removed since.
-    async fn resource(&self, of: &ObjectRef) -> Result<ResourceType, String> {
-        let group = of.api_version.split_once('/').map_or("", |(group, _version)| group);
-        // Old manifests name Deployments and ReplicaSets by the group that they had before `apps`.
-        let is_it = |own: &ResourceType| {
-            own.kind == of.kind && (own.group == group || (group == "extensions" && own.group == "apps"))
-        };
-        if let Some(known) = Kind::ALL.iter().map(|kind| kind.resource()).find(is_it) {
-            return Ok(known);
-        }
-        let unknown = || format!("no matches for kind {:?} in group {group:?}", of.kind);
-        let versions = if group.is_empty() {
-            vec!["v1".to_owned()]
-        } else {
-            self.versions(group).await.map_err(|_absent| unknown())?
-        };
-        for version in versions {
-            let path =
-                if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{}/{version}", escaped(group)) };
-            let list = self.get(&path).await?;
-            if let Some(found) =
-                items(&list["resources"]).find(|own| own["kind"] == *of.kind && !text(&own["name"]).contains('/'))
-            {
-                return Ok(ResourceType {
-                    group: group.to_owned().into(),
-                    version: version.into(),
-                    plural: text(&found["name"]).to_owned().into(),
-                    kind: of.kind.clone().into(),
-                    namespaced: found["namespaced"] == true,
-                });
-            }
-        }
-        Err(unknown())
-    }
-
-    /// The served versions of a group, the preferred one first.
-    async fn versions(&self, group: &str) -> Result<Vec<String>, String> {
-        let found = self.get(&format!("/apis/{}", escaped(group))).await?;
-        Ok(items(&found["versions"]).map(|version| escaped(text(&version["version"]))).collect())
     }
 
     /// The items at a path below a metrics API. There is at least one.
     async fn list(&self, group: &str, path: &str) -> Result<Vec<Value>, String> {
-        let versions = self.versions(group).await;
+        let versions = self.api.versions(group).await;
         let versions = versions
             .map_err(|why| format!("{group} is not served; install an adapter with an APIService for it ({why})"))?;
         let version = versions.first().map_or("v1beta1", String::as_str);
-        let list = self.get(&format!("/apis/{group}/{version}/{path}")).await;
+        let list = self.api.get(&format!("/apis/{group}/{version}/{path}")).await;
         match list
             .map_err(|why| format!("unable to fetch metrics from {group}: {why}"))?
             .get_mut("items")
@@ -190,7 +111,7 @@ impl Source {
 
     /// The path of an object in the custom metrics API. Of all namespaces, an autoscaler may read only its own.
     async fn described(&self, object: &ObjectRef) -> Result<String, String> {
-        let resource = self.resource(object).await?;
+        let resource = self.api.resource(object).await?;
         if Kind::Namespace.is(&resource) {
             return Ok("metrics".to_owned());
         }
@@ -219,14 +140,6 @@ pub(super) fn milli(quantity: &Value) -> Option<i64> {
         .filter(|value| !value.is_null())
         .and_then(|value| Quantity::from_value(value).ok())
         .map(|own| own.milli_value())
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -143,9 +143,11 @@ fn pod(set: &DaemonSet, node: &str, hash: &str) -> Create {
     let mut tolerations = template["spec"]["tolerations"].as_array().cloned().unwrap_or_default();
     for (key, effect) in added_tolerations(&template) {
         let added = json!({"key": key, "operator": "Exists", "effect": effect});
-        if !tolerations.contains(&added) {
-            tolerations.push(added);
-        }
+        // A `tolerationSeconds` of the template would have the daemon evicted.
+        let is_same = |own: &Value| ["key", "operator", "effect"].iter().all(|field| own[field] == added[field]);
+        let position = tolerations.iter().position(is_same).unwrap_or(tolerations.len());
+        tolerations.retain(|own| !is_same(own));
+        tolerations.insert(position, added);
     }
     template["spec"]["tolerations"] = json!(tolerations);
     let field = json!([{"key": "metadata.name", "operator": "In", "values": [node]}]);

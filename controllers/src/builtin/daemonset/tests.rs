@@ -200,3 +200,16 @@ fn a_failed_daemon_waits_for_its_turn() {
     scene.1.clear();
     assert!(deletes(&scene.plan()));
 }
+
+#[test]
+fn a_template_s_limit_on_a_built_in_toleration_does_not_reach_the_pod() {
+    let mut scene = Scene::new(&rolling(0, 1), 1);
+    let forever = json!({"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute"});
+    let mut limited = forever.clone();
+    limited["tolerationSeconds"] = json!(5);
+    scene.change(&json!({"spec": {"template": {"spec": {"tolerations": [limited]}}}}));
+    scene.settle();
+
+    let tolerations = scene.0.list("pods")[0]["spec"]["tolerations"].as_array().unwrap();
+    assert_eq!(tolerations.iter().filter(|own| own["key"] == forever["key"]).collect::<Vec<_>>(), [&forever]);
+}

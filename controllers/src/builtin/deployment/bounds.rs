@@ -13,7 +13,7 @@ pub(super) struct Bounds {
 /// could not move otherwise.
 pub(super) fn of(deployment: &Deployment) -> Bounds {
     let replicas = deployment.replicas();
-    if deployment.spec.strategy.kind == "Recreate" || replicas == 0 {
+    if deployment.spec.strategy.kind == "Recreate" {
         return Bounds { surge: 0, unavailable: 0 };
     }
     let rolling = &deployment.spec.strategy.rolling_update;

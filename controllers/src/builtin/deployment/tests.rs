@@ -425,3 +425,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn without_replicas_a_set_records_the_surge_and_has_no_pods() {
+    let mut scene = Scene::new(deployment(0, json!(2), json!(0)));
+    scene.settle();
+    assert_eq!(scene.sizes(), [0]);
+    assert_eq!(scene.sets()[0].annotations()[revision::MAX], "2");
+}

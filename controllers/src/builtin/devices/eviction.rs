@@ -15,7 +15,7 @@ use quorate_api::placement;
 use serde_json::json;
 
 use super::claims_of;
-use crate::builtin::{look_again_at, reference, seconds, target};
+use crate::builtin::{disruption_target, look_again_at, reference, seconds, target};
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change, Delta};
 use crate::kind::Kind;
@@ -267,7 +267,7 @@ fn running_pods(cache: &Cache, claim: &ResourceClaim) -> Vec<Arc<Pod>> {
 
 fn deletion(pod: &Pod, now: Timestamp) -> [Action; 3] {
     let message = "Device Taint manager: deleting due to NoExecute taint";
-    let why = condition::new("DisruptionTarget", "True", "DeletionByDeviceTaintManager", message, seconds(now));
+    let why = disruption_target(pod, "DeletionByDeviceTaintManager", message, now);
     let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [why]}});
     let own = target(Kind::Pod, pod);
     [

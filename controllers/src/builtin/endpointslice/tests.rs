@@ -111,7 +111,9 @@ fn an_empty_service_keeps_one_empty_slice() {
     assert_eq!((slices.len(), slices[0].endpoints.len()), (1, 0));
     assert!(run(&observed(service(&http()), Vec::new(), slices.clone())).is_empty());
     let actions = run(&observed(service(&http()), vec![pod(1, true)], slices));
-    assert!(matches!(&actions[..], [Action::Create(_), Action::Delete(_)]), "{actions:?}");
+    let [Action::Patch(patch)] = &actions[..] else { panic!("{actions:?}") };
+    assert_eq!(patch.body["ports"], json!([{"name": "", "port": 8080, "protocol": "TCP"}]));
+    assert_eq!(patch.body["endpoints"][0]["addresses"], json!(["10.0.0.1"]));
 }
 
 #[test]

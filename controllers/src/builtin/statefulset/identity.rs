@@ -57,6 +57,7 @@ pub(super) fn pod(set: &StatefulSet, version: &Version, ordinal: i32) -> Create 
     let template = &version.template;
     let mut metadata = json!({
         "name": name,
+        "generateName": format!("{}-", set.name()),
         "labels": template.pointer("/metadata/labels").cloned().unwrap_or_else(|| json!({})),
         "ownerReferences": [controller_reference(Kind::StatefulSet, set)],
     });

@@ -173,3 +173,15 @@ fn the_largest_partition_after_a_first_ordinal_overflows_nothing() {
     scene.settle();
     assert_eq!(scene.0.read::<Pod>("pods").iter().map(|pod| pod.name()).collect::<Vec<_>>(), ["db-5"]);
 }
+
+#[test]
+fn a_terminating_pod_counts_while_it_is_ready() {
+    let mut scene = Scene::new(2, "OrderedReady", 0);
+    scene.settle();
+    assert_eq!(scene.0.list("pods")[0]["metadata"]["generateName"], "db-");
+
+    scene.0.delete(&Address::new("", "pods", "a", "db-1"), &json!({"gracePeriodSeconds": 30})).unwrap();
+    scene.pass();
+    let status = &scene.0.list("statefulsets")[0]["status"];
+    assert_eq!(["readyReplicas", "availableReplicas", "currentReplicas"].map(|field| &status[field]), [2, 2, 1]);
+}

@@ -35,6 +35,7 @@ fn the_intolerant_go_at_once() {
     };
     assert_eq!(note.text, "Marking for deletion Pod a/p");
     assert_eq!(patch.body["status"]["conditions"][0]["reason"], "DeletionByTaintManager");
+    assert_eq!(patch.body["status"]["conditions"][0]["observedGeneration"], pod(&json!([])).generation());
     assert_eq!(delete.uid.as_deref(), Some("p"));
 }
 
