@@ -74,29 +74,37 @@ pub fn open(scope: &Scope) -> Result<rtnetlink::Handle, NetlinkError> {
 
 /// Run `work` in another network namespace, on a thread of its own: entering a namespace concerns the whole thread,
 /// and a worker of the runtime must stay where it is.
+pub(crate) async fn blocking_inside<T: Send + 'static>(
+    namespace: OwnedFd,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, NetlinkError> {
+    let (done, outcome) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new()
+        .name("netns".into())
+        .spawn(move || {
+            let entered = setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(NetlinkError::Enter);
+            // The receiver is gone only when the caller gave up; nobody is left to tell.
+            let _unheard = done.send(entered.map(|()| work()));
+        })
+        .map_err(NetlinkError::Thread)?;
+    outcome.await.map_err(|_dropped| NetlinkError::Ended)?
+}
+
+/// Run `work` with a connection to another network namespace.
 pub async fn inside<T, W, F>(namespace: OwnedFd, work: W) -> Result<T, NetlinkError>
 where
     W: FnOnce(rtnetlink::Handle) -> F + Send + 'static,
     F: Future<Output = Result<T, NetlinkError>>,
     T: Send + 'static,
 {
-    let (done, outcome) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new()
-        .name("netns".into())
-        .spawn(move || {
-            // The receiver is gone only when the caller gave up; nobody is left to tell.
-            let _unheard = done.send(enter_and_run(&namespace, work));
-        })
-        .map_err(NetlinkError::Thread)?;
-    outcome.await.map_err(|_dropped| NetlinkError::Ended)?
+    blocking_inside(namespace, move || connect_and_run(work)).await?
 }
 
-fn enter_and_run<T, W, F>(namespace: &OwnedFd, work: W) -> Result<T, NetlinkError>
+fn connect_and_run<T, W, F>(work: W) -> Result<T, NetlinkError>
 where
     W: FnOnce(rtnetlink::Handle) -> F,
     F: Future<Output = Result<T, NetlinkError>>,
 {
-    setns(namespace, CloneFlags::CLONE_NEWNET).map_err(NetlinkError::Enter)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(NetlinkError::Open)?;
     runtime.block_on(async {
         let (connection, handle, _) = new_connection().map_err(NetlinkError::Open)?;

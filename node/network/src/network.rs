@@ -64,6 +64,7 @@ pub mod ipv6;
 pub mod link;
 mod liveness;
 mod localhost;
+mod lost_members;
 pub mod member_feed;
 mod mtu;
 pub(crate) mod nodes;

@@ -28,6 +28,7 @@ pub(crate) mod presence;
 pub mod progress;
 pub mod ruleset;
 pub(crate) mod shadow;
+pub(crate) mod sockets;
 pub(crate) mod source_ranges;
 pub(crate) mod sysctls;
 pub(crate) mod timing;

@@ -1,12 +1,12 @@
 //! The service rules in the kernel: who answers, and as whom it sees the client.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::io::{ErrorKind, Read};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::lab::{Namespace, Pod, Room, answer, ask_tcp, ask_udp, eventually, udp_client};
+use crate::lab::{Namespace, PATIENCE, Pod, Room, answer, ask_tcp, ask_udp, eventually, udp_client};
 
 pub(crate) const VIP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 50);
 /// With three endpoints, the chance that one of them gets none of so many connections is below one in a million.
@@ -289,4 +289,45 @@ fn a_restarted_agent_replaces_rules_of_another_version() {
     assert!(ask_tcp(&n1.namespace, VIP, 80).is_err());
     n1.restart(&room.api);
     reachable(&n1.namespace, VIP, 80);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn connections_to_the_api_end_with_a_lost_member_and_outlast_one_that_only_leaves() {
+    let room = Room::new();
+    let (n1, n2) = (room.node(1), room.node(2));
+    let (leaving, lost, client) = (n2.pod("leaving"), n2.pod("lost"), n1.pod("client"));
+    let publish = |members: &[Value]| {
+        let (mut service, mut slice) = (service(json!({})), slice(members));
+        service["metadata"]["name"] = json!("kubernetes");
+        slice["metadata"]["labels"]["kubernetes.io/service-name"] = json!("kubernetes");
+        room.api.put("services", service);
+        room.api.put("endpointslices", slice);
+    };
+    // Both ends, once the rules lead to this member.
+    let connect = |from: &Namespace, member: &TcpListener| {
+        eventually("the member has a connection", || {
+            let near = from.inside(|| TcpStream::connect_timeout(&(VIP, 80).into(), PATIENCE / 10))?;
+            member.accept().map(|(far, _)| (near, far))
+        })
+    };
+    let [first, second] = [&leaving, &lost].map(|pod| {
+        let listener = pod.namespace.inside(|| TcpListener::bind("0.0.0.0:8080").unwrap());
+        listener.set_nonblocking(true).unwrap();
+        listener
+    });
+
+    publish(&[leaving.endpoint()]);
+    let (mut kept, _far) = connect(&client.namespace, &first);
+    publish(&[lost.endpoint()]);
+    let watches = [connect(&client.namespace, &second), connect(&n1.namespace, &second)];
+    lost.namespace.ip(&["link", "set", "eth0", "down"]);
+    publish(&[]);
+
+    for (mut watch, _far) in watches {
+        watch.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(watch.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+    }
+    kept.set_nonblocking(true).unwrap();
+    assert_eq!(kept.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 }

@@ -6,7 +6,7 @@
 //! Every [`CHECK_EVERY`] the task compares the kernel with the shadow and restores what another program has removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use super::faults::{Faults, Subject};
 use super::feed::{FEED_CAPACITY, Source, Update};
 use super::ipam::Ipam;
 use super::liveness::{self, Liveness};
+use super::lost_members::LostMembers;
 use super::nodes::{FORWARDING_BLOCKED, Nodes};
 use super::path_check::Targets;
 use super::paths::{Paths, Wanted};
@@ -159,6 +160,7 @@ pub(crate) fn spawn(
         timing: Timing::new(&env.clock),
         paths: Paths::new(&setup, env),
         liveness: Liveness::start(setup.probe_cache.clone(), env.clock.clone(), scope),
+        lost_members: LostMembers::new(Arc::clone(&setup.ipam), env.clock.clone(), scope.clone()),
         targets,
         record: None,
         guard: Guard::default(),
@@ -215,6 +217,7 @@ struct Owner {
     timing: Timing,
     paths: Paths,
     liveness: Liveness,
+    lost_members: LostMembers,
     targets: watch::Sender<Targets>,
     record: Option<Record>,
     guard: Guard,
@@ -385,6 +388,9 @@ impl Owner {
         if std::mem::take(&mut self.routes_dirty) || dirty.contains(&api_service()) {
             self.write_routes().await;
             self.choose_probe_targets();
+        }
+        if self.setup.proxy && dirty.contains(&api_service()) {
+            self.lost_members.set(self.members());
         }
         for (table, written) in self.tables.iter().zip(written) {
             table.forget_flows(&dirty, written).await;
@@ -642,6 +648,17 @@ impl Owner {
     fn publish_targets(&self) {
         let reports_blocked_pods = self.nodes.entry(&self.setup.node).is_some_and(|own| own.blockage.is_some());
         self.targets.send_replace(Targets { reports_blocked_pods, ..self.paths.targets() });
+    }
+
+    fn members(&self) -> BTreeSet<SocketAddr> {
+        let (catalog, key) = (self.setup.catalog.read(), api_service());
+        let mut members = BTreeSet::new();
+        for group in catalog.groups_of(&key) {
+            for port in group.ports.iter().filter_map(|port| port.port) {
+                members.extend(group.endpoints.iter().map(|endpoint| SocketAddr::new(endpoint.address, port)));
+            }
+        }
+        members
     }
 
     fn members_without_node(&self) -> BTreeSet<IpAddr> {

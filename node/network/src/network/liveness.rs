@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,7 +24,7 @@ use crate::SERVER_PORT;
 use crate::catalog::Group;
 
 /// A dead node fails its third round within 8 s.
-const PERIOD: Duration = Duration::from_secs(2);
+pub(super) const PERIOD: Duration = Duration::from_secs(2);
 pub(super) const DEADLINE: Duration = Duration::from_millis(1900);
 const CACHED_LIST: &str = "peers";
 
@@ -148,7 +148,11 @@ async fn probe(name: &str, peer: &Peer, before: Health, turn: usize, clock: &Clo
 
 /// A refusal counts as an answer, because pods outlive their agent.
 pub(super) async fn answers(address: impl Into<IpAddr>, clock: &Clock) -> bool {
-    match clock.timeout(DEADLINE, TcpStream::connect((address.into(), SERVER_PORT))).await {
+    answers_at(SocketAddr::new(address.into(), SERVER_PORT), clock).await
+}
+
+pub(super) async fn answers_at(address: SocketAddr, clock: &Clock) -> bool {
+    match clock.timeout(DEADLINE, TcpStream::connect(address)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
         Err(_elapsed) => false,

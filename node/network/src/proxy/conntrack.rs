@@ -25,11 +25,11 @@ const DELETE: u16 = 0x0102;
 pub(super) const DONE: u16 = 3;
 pub(super) const ERROR: u16 = 2;
 pub(super) const FLAG_REQUEST: u16 = 0x1;
-const FLAG_ACK: u16 = 0x4;
+pub(super) const FLAG_ACK: u16 = 0x4;
 pub(super) const FLAG_DUMP: u16 = 0x300;
 pub(super) const FAMILY_INET: u8 = 2;
 pub(super) const FAMILY_INET6: u8 = 10;
-const PROTOCOL_TCP: u8 = 6;
+pub(super) const PROTOCOL_TCP: u8 = 6;
 const PROTOCOL_UDP: u8 = 17;
 /// Bits of an attribute's type that are flags.
 const ATTRIBUTE_TYPE_MASK: u16 = 0x3fff;
@@ -94,6 +94,17 @@ pub(crate) async fn delete_unanswered(
     delete_all(family, filter.concat(), unanswered_flow, stale).await
 }
 
+/// The TCP flows that reach `endpoint` through a Service.
+pub(crate) async fn translated_to(family: Family, endpoint: (IpAddr, u16)) -> Result<Vec<TrackedFlow>, ConntrackError> {
+    quorate_env::blocking(move || {
+        let parse = |body: &[u8]| flow_of(body, PROTOCOL_TCP);
+        let mut flows = dump(&open(ANSWER_LIMIT)?, family.pick(FAMILY_INET, FAMILY_INET6), &[], parse)?;
+        flows.retain(|flow| flow.is_translated() && flow.answering == endpoint);
+        Ok(flows)
+    })
+    .await
+}
+
 /// Decodes one entry of a dump, if it is of the wanted kind.
 type Parse = fn(&[u8]) -> Option<TrackedFlow>;
 
@@ -144,15 +155,18 @@ fn delete(socket: &Socket, family: u8, flow: &TrackedFlow) -> Result<(), Conntra
 }
 
 pub(super) fn request(family: u8, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
-    let length = HEADER_BYTES + NETFILTER_HEADER_BYTES + attributes.len();
+    message(kind, flags, &[&[family, 0, 0, 0], attributes].concat())
+}
+
+pub(super) fn message(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
+    let length = HEADER_BYTES + payload.len();
     let mut message = Vec::with_capacity(length);
     message.extend(u32::try_from(length).unwrap_or(u32::MAX).to_ne_bytes());
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
     // Sequence and sender: one request is under way at a time, and the kernel fills in the sender.
     message.extend([0; 8]);
-    message.extend([family, 0, 0, 0]);
-    message.extend(attributes);
+    message.extend(payload);
     message
 }
 
