@@ -198,7 +198,9 @@ impl Injection<'_> {
         }
         // These concern Quorate's own processes, which only carry a host.
         if matches!(self.fault.action, Action::Upgrade | Action::ClockJump { .. }) {
-            candidates.iter_mut().for_each(|set| set.retain(|index| topology.machines[*index].host.is_none()));
+            for set in &mut candidates {
+                set.retain(|index| topology.machines[*index].host.is_none());
+            }
         }
         candidates.retain(|set| set.iter().any(|index| !testbed.machines[*index].is_down()));
         choose(&candidates, &self.random).cloned().with_context(|| format!("{target} is down already"))

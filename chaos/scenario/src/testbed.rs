@@ -120,7 +120,8 @@ impl Testbed {
             let machines = self.topology.select(|machine| machine.role == role);
             if role == Role::Host && machines.is_empty() {
                 continue;
-            } else if role == Role::Node && self.is_copy() {
+            }
+            if role == Role::Node && self.is_copy() {
                 self.adopt_copy(&apis[0], namespaces)?;
             } else if role == Role::Node {
                 apis.iter().skip(usize::from(apis.len() > 1)).try_for_each(|api| self.publish_hosts(api))?;

@@ -123,7 +123,7 @@ impl Task {
         };
         if self.copy.is_none() && is_indivisible(&self.key.kind) {
             note(None);
-            return link.hub.creations.send((self.key.clone(), link.name.to_string()), write).await;
+            return link.hub.creations.send((self.key.clone(), link.name.clone()), write).await;
         }
         note(self.copy.as_ref().map(|copy| copy.resource_version.clone()));
 
