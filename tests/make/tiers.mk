@@ -171,6 +171,10 @@ peer-kubeadm: root programs
 diff-api: tools
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
 
+diff-controllers: root programs
+	built=$$(tests/peers/build kube-controller-manager kube-scheduler) && \
+	  python3 -B tests/controllers/differential.py $(QUICK)/quorate "$$built" $(ONLY)
+
 conformance e2e: export PATTERN = $(value FOCUS)
 conformance: root tools
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .

@@ -1,0 +1,134 @@
+"""Generated histories run under our controllers and scheduler, and under upstream's. As root: differential.py QUORATE PEERS [SEED…]
+
+PEERS is the folder of kube-controller-manager and kube-scheduler. Without seeds, HISTORIES of them run from FIRST on, JOBS at a time.
+After each step, the two sides must come to the same objects. A difference counts if it recurs in a slower run of the history.
+"""
+
+import itertools
+import os
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import known
+import nodes
+from harness.namespaces import loopback_up, run_isolated
+from histories import Step, history
+from normal import Normaliser, differences
+from side import Side, path, until
+
+FIRST, HISTORIES, JOBS = (int(os.environ.get(name) or default) for name, default in [("FIRST", 0), ("HISTORIES", 100), ("JOBS", 16)])
+#: Seconds without a change after which equal sides have settled: in the first run, and in the one that confirms a difference.
+#: Upstream's Job controller collects changes for a second.
+QUIET, CONFIRMING_QUIET = 1.5, 4.0
+#: Seconds without a change after which they differ. Upstream's volume binder works every 15 s.
+PATIENCE = 18
+MAX_REPEATS = 40
+RUNS = itertools.count()
+
+
+class Differs(Exception):
+    pass
+
+
+class Run:
+    def __init__(self, sides: list[Side], seed: int, quiet: float) -> None:
+        self.sides, self.quiet = sides, quiet
+        self.namespace = f"h{seed}r{next(RUNS)}x"
+        self.normaliser = Normaliser(self.namespace)
+        self.titles: list[str] = []
+
+    def compare(self) -> list[str]:
+        ours, theirs = (self.normaliser.state(*side.snapshot(self.namespace)) for side in self.sides)
+        return [line for line in differences(ours, theirs) if not known.is_known(line)]
+
+    def settle(self, step: Step) -> None:
+        seen, since, found = None, 0.0, None
+        while True:
+            changes = [side.changes[self.namespace] for side in self.sides]
+            if changes != seen:
+                seen, since, found = changes, time.monotonic(), None
+
+            silence = time.monotonic() - since
+            if silence >= self.quiet and found is None:
+                found = self.compare() + [f"{side.name} has not reacted" for side in self.sides if not step.is_done(side, self.namespace)]
+            if found == []:
+                return
+            if found and silence >= PATIENCE:
+                raise Differs(*found)
+            time.sleep(0.1)
+
+    def take(self, step: Step) -> None:
+        for _ in range(MAX_REPEATS):
+            self.titles.append(f"{len(self.titles) + 1}. {step.title}")
+            self.normaliser.steps.append(nodes.now())
+            ours, theirs = (step.act(side, self.namespace) for side in self.sides)
+            if ours != theirs:
+                raise Differs(f"the answer: {ours}, upstream {theirs}")
+            if step.repeats and not ours:
+                return
+
+            self.settle(step)
+            if not step.repeats:
+                return
+
+    def play(self, steps: list[Step]) -> str | None:
+        """Returns the steps up to a difference, and that."""
+        for side in self.sides:
+            side.create("Namespace", "", self.namespace)
+            until("the default ServiceAccount", lambda side=side: side.api.call("GET", path("ServiceAccount", self.namespace, "default")))
+
+        try:
+            for step in steps:
+                self.take(step)
+        except Differs as found:
+            return "\n".join([*self.titles, *(f"  DIFFERS {line}" for line in found.args)])
+        finally:
+            self.clean_up()
+        return None
+
+    def clean_up(self) -> None:
+        for side in self.sides:
+            side.request("DELETE", path("Namespace", name=self.namespace))
+            side.request("DELETE", path("Pod", self.namespace), {"gracePeriodSeconds": 0})
+            for kind in ("Node", "PersistentVolume", "VolumeAttachment"):
+                for found in side.all(kind, self.namespace):
+                    side.request("DELETE", path(kind, name=found["metadata"]["name"]))
+
+
+def start(quorate: str, peers: Path) -> list[Side]:
+    sides = [Side("quorate", quorate, 7001), Side("upstream", quorate, 7002, peers)]
+    for side in sides:
+        # While no node at all is ready, nothing is evicted.
+        nodes.add(side, "spare")
+        side.create("CSIDriver", "", nodes.DRIVER, spec={"attachRequired": True})
+        side.create("StorageClass", "", "disks", provisioner="kubernetes.io/no-provisioner")
+    return sides
+
+
+def main(quorate: str, peers: str, *chosen: str) -> None:
+    known.check_documented()
+    loopback_up()
+    sides = start(quorate, Path(peers))
+
+    def differs(seed: int) -> bool:
+        account = Run(sides, seed, QUIET).play(history(seed)) and Run(sides, seed, CONFIRMING_QUIET).play(history(seed))
+        if account:
+            print(f"seed {seed}:\n{account}\n", flush=True)
+        return bool(account)
+
+    seeds = [int(seed) for seed in chosen] or range(FIRST, FIRST + HISTORIES)
+    with ThreadPoolExecutor(JOBS) as pool:
+        count = sum(pool.map(differs, seeds))
+    print(f"histories: {len(seeds)}; with an unexplained difference: {count}", flush=True)
+    sys.exit(bool(count))
+
+
+if __name__ == "__main__":
+    if "CONTROLLERS_ISOLATED" in os.environ:
+        main(*sys.argv[1:])
+    with tempfile.TemporaryDirectory() as folder:
+        programs = [Path(name).resolve() for name in sys.argv[:3]]
+        sys.exit(run_isolated(*programs, *sys.argv[3:], variables={"CONTROLLERS_ISOLATED": "1"}, cwd=folder))
