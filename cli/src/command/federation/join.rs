@@ -19,6 +19,7 @@ use crate::flags::commands::{self, Output};
 use crate::{command, flags};
 
 pub(super) const POLL: Duration = Duration::from_millis(100);
+const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The hub that a command talks to.
 #[derive(Debug, Args)]
@@ -86,13 +87,34 @@ impl Hub {
     pub(super) async fn connect(&self) -> anyhow::Result<Client> {
         let flags = commands::Client { kubeconfig: self.kubeconfig.clone(), output: Output::Text };
         let hub = api_client(command::token::connect(&flags).await?, Env::real()).repeating();
-        let served = hub.get(&format!("/apis/{API_VERSION}")).await.context("cannot reach the hub")?;
-        let serves_clusters = served.is_some_and(|served| {
-            served["resources"].as_array().into_iter().flatten().any(|resource| resource["name"] == "clusters")
-        });
-        ensure!(serves_clusters, "this cluster is not a federation hub: point --kubeconfig at one started with --hub");
+        if serves_clusters(&hub).await? {
+            return Ok(hub);
+        }
+
+        // A new hub answers before it has installed its kinds.
+        await_ready(&hub).await?;
+        let is_hub = serves_clusters(&hub).await?;
+        ensure!(is_hub, "this cluster is not a federation hub: point --kubeconfig at one started with --hub");
         Ok(hub)
     }
+}
+
+async fn serves_clusters(hub: &Client) -> anyhow::Result<bool> {
+    let served = hub.get(&format!("/apis/{API_VERSION}")).await.context("cannot reach the hub")?;
+    Ok(served.is_some_and(|served| {
+        served["resources"].as_array().into_iter().flatten().any(|resource| resource["name"] == "clusters")
+    }))
+}
+
+async fn await_ready(hub: &Client) -> anyhow::Result<()> {
+    let clock = &hub.env().clock;
+    let deadline = clock.now() + START_LIMIT;
+
+    while let Err(error) = hub.open(&Request::get("/readyz")).await {
+        ensure!(clock.now() < deadline, "this cluster serves no federation API and is not ready: {error}");
+        clock.sleep(POLL).await;
+    }
+    Ok(())
 }
 
 impl Description {
