@@ -101,7 +101,8 @@ fn a_server_that_refuses_the_route_is_not_lost_between_its_rare_polls() {
 fn the_objects_of_an_unready_member_are_outdated_for_every_user() {
     let outcomes: [fn(bool) -> Outcome; 2] = [refused, |is_ready| status("a", json!({ "ready": is_ready }))];
     for outcome in outcomes {
-        let (mut quorum, began) = (Quorum::new("a", false), Clock::real().now());
+        let mut quorum = Quorum::new("a", false);
+        let began = Clock::real().now();
         for (second, is_ready, outdated) in [(0, true, None), (1, false, None), (9, false, Some(8)), (10, true, None)] {
             let now = began + Duration::from_secs(second);
             quorum.record("a", outcome(is_ready), now, now);

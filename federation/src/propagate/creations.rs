@@ -94,7 +94,8 @@ impl Creations {
 
     /// Brings the stored list up to date, or far enough to send `needed` now. Fails if no creation could be sent.
     pub(super) async fn store(&self, needed: Option<&Creation>) -> Result<(), Error> {
-        let (mut stored, env) = (self.stored.lock().await, self.rest.env());
+        let mut stored = self.stored.lock().await;
+        let env = self.rest.env();
         let is_valid = |stored: &Stored| stored.valid_until.is_some_and(|until| env.clock.now() < until);
         let creations: BTreeSet<Creation> = self.open.lock().keys().cloned().collect();
         if is_valid(&stored)

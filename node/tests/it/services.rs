@@ -295,10 +295,15 @@ fn a_restarted_agent_replaces_rules_of_another_version() {
 #[ignore = "needs root"]
 fn connections_to_the_api_end_with_a_lost_member_and_outlast_one_that_only_leaves() {
     let room = Room::new();
-    let (n1, n2) = (room.node(1), room.node(2));
-    let (leaving, lost, client) = (n2.pod("leaving"), n2.pod("lost"), n1.pod("client"));
+    let n1 = room.node(1);
+    let n2 = room.node(2);
+    let leaving = n2.pod("leaving");
+    let lost = n2.pod("lost");
+    let client = n1.pod("client");
+
     let publish = |members: &[Value]| {
-        let (mut service, mut slice) = (service(json!({})), slice(members));
+        let mut service = service(json!({}));
+        let mut slice = slice(members);
         service["metadata"]["name"] = json!("kubernetes");
         slice["metadata"]["labels"]["kubernetes.io/service-name"] = json!("kubernetes");
         room.api.put("services", service);

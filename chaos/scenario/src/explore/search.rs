@@ -68,7 +68,8 @@ impl Search<'_> {
             }
         }
 
-        let (mut confirmed, mut is_checked) = (Vec::new(), true);
+        let mut confirmed = Vec::new();
+        let mut is_checked = true;
         for suspect in if run.took_effect { self.suspects(trial, &run) } else { Vec::new() } {
             let title = suspect.title.clone();
             if let Some(first) = confirmed.first().filter(|_| confirmed.len() >= MAX_FINDINGS_PER_TRIAL) {

@@ -72,7 +72,8 @@ impl Subject {
 
 /// The line, name and path of each that exists. Those of the operator are the words of its command that name a file.
 fn files(input: &Input) -> Result<Vec<(usize, String, PathBuf)>> {
-    let (scenario, folder) = (&input.scenario, input.absolute_folder()?);
+    let scenario = &input.scenario;
+    let folder = input.absolute_folder()?;
     let mut named: Vec<_> = scenario.manifests.iter().chain(&scenario.images).map(|it| (it.line, &it.value)).collect();
     for task in scenario.tasks() {
         match &task.work {

@@ -651,7 +651,9 @@ impl Owner {
     }
 
     fn members(&self) -> BTreeSet<SocketAddr> {
-        let (catalog, key) = (self.setup.catalog.read(), api_service());
+        let catalog = self.setup.catalog.read();
+        let key = api_service();
+
         let mut members = BTreeSet::new();
         for group in catalog.groups_of(&key) {
             for port in group.ports.iter().filter_map(|port| port.port) {

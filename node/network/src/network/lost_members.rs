@@ -43,7 +43,10 @@ impl LostMembers {
         let before = self.members.send_replace(members);
 
         for &member in before.difference(&self.members.borrow()) {
-            let (members, ipam, clock) = (self.members.subscribe(), Arc::clone(&self.ipam), self.clock.clone());
+            let members = self.members.subscribe();
+            let ipam = Arc::clone(&self.ipam);
+            let clock = self.clock.clone();
+
             self.scope.spawn_until_cancelled("lost-member", async move {
                 if is_lost(member, &members, &clock).await {
                     abort_connections(member, &ipam).await;

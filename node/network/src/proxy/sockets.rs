@@ -54,7 +54,8 @@ fn query(local: Endpoint, remote: Endpoint, cookie: [u8; 8]) -> Vec<u8> {
         IpAddr::V6(address) => address.octets(),
     };
     let family = if local.0.is_ipv4() { FAMILY_INET } else { FAMILY_INET6 };
-    let (all_states, any_interface) = ([0xff; 4], [0; 4]);
+    let all_states = [0xff; 4];
+    let any_interface = [0; 4];
 
     let ports = [local.1.to_be_bytes(), remote.1.to_be_bytes()].concat();
     [
