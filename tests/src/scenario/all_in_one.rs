@@ -176,6 +176,13 @@ impl Solo {
         Ok(found)
     }
 
+    /// The node's own test pods come up to 2 s after it is Ready. Its network is at rest once the last has its route.
+    fn await_test_pods(&self) -> Result<()> {
+        await_true("the node's test pods", PODS_DEADLINE, || {
+            Ok(self.network()?.iter().any(|line| line.contains("dev qpodtest1")))
+        })
+    }
+
     fn ensure_gone(&self) -> Result<()> {
         let mut left = self.network()?;
         left.extend(cgroups(&format!("-{}", self.name))?.iter().map(|path| path.display().to_string()));
@@ -202,6 +209,7 @@ pub(crate) fn with_own_containerd(cluster: &mut Cluster) -> Result<()> {
     let nodes = solo.here(&["sh", "-c", &look])?;
     ensure!(nodes.lines().any(|line| line.starts_with("solo ")), "{nodes}");
     solo.deploy()?;
+    solo.await_test_pods()?;
     refuse_another(&solo)?;
     solo.check("ask")?;
     let before = solo.standing()?;
