@@ -53,7 +53,6 @@ mod worker;
 
 pub(crate) use self::definitions::{EXPORT_DEFINITION, ZONE_DEFINITION};
 pub(crate) use self::exporter::spawn;
-pub use self::firewall::confirm_firewall;
 pub use self::global::server::serve_names;
 pub use self::import_plan::Proxy;
 pub(crate) use self::importer::import;

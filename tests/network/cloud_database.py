@@ -35,8 +35,6 @@ BALANCER = "127.0.0.1:6443"
 UUID = re.compile("[0-9a-f-]{36}")
 #: Without these, client-go keeps a connection to the lost zone's member for 45 s.
 HEALTH_CHECKS = [{"name": "HTTP2_READ_IDLE_TIMEOUT_SECONDS", "value": "2"}, {"name": "HTTP2_PING_TIMEOUT_SECONDS", "value": "3"}]
-#: Without this, the operator waits 30 s for the lost primary's status, on a connection that it has kept open.
-RETRIES = {"name": "net.ipv4.tcp_retries2", "value": "3"}
 #: As in docs/cluster/cloud.md.
 DATABASE = {
     "instances": 3,
@@ -77,7 +75,7 @@ def start_cluster(nodes: list[Instance], archives: list[str]) -> None:
     eventually("the members serve", lambda: kubectl("get", "serviceaccount/default"))
 
     for node in nodes:
-        node.join(members, f"--image-archives={','.join(archives)}", f"--allowed-unsafe-sysctls={RETRIES['name']}")
+        node.join(members, f"--image-archives={','.join(archives)}")
 
 
 def leading_member() -> str:
@@ -95,7 +93,7 @@ def start_database(programs: Path, images: Path, nodes: list[Instance]) -> None:
     others = [node.name for node in nodes if node.name != leading_member()]
     kubectl("cordon", *others)
     cloudnative_pg.install(programs)
-    settings = {"securityContext": {"sysctls": [RETRIES]}, "containers": [{"name": "manager", "env": HEALTH_CHECKS}]}
+    settings = {"containers": [{"name": "manager", "env": HEALTH_CHECKS}]}
     kubectl(NAMESPACE, "patch", OPERATOR, "-p", json.dumps({"spec": {"template": {"spec": settings}}}))
     cloudnative_pg.await_operator()
 

@@ -25,6 +25,7 @@ from kubeadm_cluster import ROOT, Server, init, install_network, join
 from lan import API, Host, Machine, condition, eventually, kubectl, lan, run
 
 MANIFESTS = ROOT / "docs/manifests"
+FIREWALL = MANIFESTS / "federation-firewall.yaml"
 DNS = "v1.14.0"
 #: kubeadm's, without the plugins that this build lacks.
 COREFILE = ".:53 {\nerrors\nhealth\nready\nkubernetes cluster.local in-addr.arpa ip6.arpa {\npods insecure\n}\n}\n"
@@ -111,18 +112,33 @@ def prepare_exports(cluster: str, machines: list[Server], outside: Host) -> None
             return bool(exchange(http.client.HTTPConnection(machine.address, int(port), timeout=2), "GET", "/"))
         return False
 
+    def node_port() -> str:
+        return kubectl("get", "services", "-l", "federation.quorate.io/service=web", "-o", "jsonpath={..nodePort}")
+
+    def await_fleet_only() -> None:
+        eventually(f"the node ports of {cluster} admit the fleet", lambda: all(is_served(ours, machine) for machine in machines))
+        assert not any(is_served(outside, machine) for machine in machines)
+
+    ours = Host("n1", "/run/netns/n1", [])
     with on(cluster):
         kubectl("config", "set-context", "--current", "--namespace", "shop")
         await_reason(f"the export in {cluster}", "serviceexport/web", "Ready", "NoFirewall")
-        port = kubectl("get", "services", "-l", "federation.quorate.io/service=web", "-o", "jsonpath={..nodePort}")
-        assert not any(is_served(outside, machine) for machine in machines)
+        assert not node_port()
 
-        kubectl("--namespace=", "apply", "-f", MANIFESTS / "federation-firewall.yaml")
+        kubectl("--namespace=", "apply", "-f", FIREWALL)
         await_reason(f"the export in {cluster}", "serviceexport/web", "Ready", "Exported")
+        port = node_port()
+        await_fleet_only()
 
-    ours = Host("n1", "/run/netns/n1", [])
-    eventually(f"the node ports of {cluster} admit the fleet", lambda: all(is_served(ours, machine) for machine in machines))
-    assert not any(is_served(outside, machine) for machine in machines)
+        # As on a new or rebooted node, kube-proxy runs and the firewall has written nothing.
+        kubectl("--namespace=", "delete", "-f", FIREWALL, "--cascade=foreground")
+        for machine in machines:
+            machine.run("nft delete table ip quorate_exports; nft delete table ip quorate_firewall")
+        assert not any(is_served(host, machine) for host in (outside, ours) for machine in machines)
+        await_reason(f"the export in {cluster}", "serviceexport/web", "Ready", "NoFirewall")
+
+        kubectl("--namespace=", "apply", "-f", FIREWALL)
+        await_fleet_only()
 
 
 def prepare_imports(cluster: str) -> None:

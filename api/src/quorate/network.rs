@@ -15,6 +15,10 @@ pub const REVERSE_TUNNEL_ANNOTATION: &str = "network.quorate.io/reverse-tunnel";
 pub const ENDPOINT_WEIGHT_ANNOTATION: &str = "quorate.io/endpoint-weight";
 /// On a Service: the ranges that may reach its node ports, separated by commas. An empty value admits no client.
 pub const NODE_PORT_RANGES_ANNOTATION: &str = "quorate.io/node-port-source-ranges";
+/// On a Service: the proxy that implements it. kube-proxy ignores a Service with this label.
+pub const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
+/// The value of [`PROXY_NAME_LABEL`] that reserves a Service for our proxy, which enforces the ranges of its node ports.
+pub const PROXY_NAME: &str = "quorate";
 /// On a Service: source ranges by cluster, from which nodes resolve the NetworkPolicies of its namespace.
 pub const SOURCE_CLUSTERS_ANNOTATION: &str = "quorate.io/source-clusters";
 /// In the `namespaceSelector` of a NetworkPolicy's peer: the peer stands for all pods of the named cluster.

@@ -21,8 +21,8 @@ pub(super) struct Settings {
     pub egress_ranges: Vec<String>,
     /// Its service proxy is not Quorate's.
     pub upstream: bool,
-    /// Nothing is known to restrict the sources of its node ports, and no administrator has accepted that.
-    pub needs_firewall: bool,
+    /// An administrator lets kube-proxy serve its node ports, to any client.
+    pub opens_node_ports: bool,
     pub encrypt: Option<bool>,
 }
 

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use quorate_api::quorate::network::NODE_PORT_RANGES_ANNOTATION;
+use quorate_api::quorate::network::{NODE_PORT_RANGES_ANNOTATION, PROXY_NAME, PROXY_NAME_LABEL};
 use serde_json::{Value, json};
 
 use super::changes::{self, Changes, Condition, named, owned_metadata};
 use super::directory::{Site, Zones};
-use super::firewall::{CLOSED, Firewalls};
+use super::firewall::{Agent, Firewalls};
 use super::global::claims;
 use super::import_plan::MAX_PROBED;
 use super::model::{Endpoint, Export, Family, Group, Record, Route, State, count};
-use super::offer::{Nodes, Offer};
+use super::offer::Offer;
 use super::projections::ServiceSpec;
 use super::tunnel_plan::{self, reaches_pods, tunnel};
 use super::weights::Weights;
-use super::{EXPORTS, RECORDS, SERVICES, digest, gateway_name, merge};
-use crate::client::{items, text};
+use super::{EXPORTS, RECORDS, SERVICES, digest, gateway_name, label, merge};
+use crate::client::items;
 use crate::cluster::OPEN_NODE_PORTS_ANNOTATION;
 use crate::object;
 use crate::watcher::Key;
@@ -246,7 +246,9 @@ fn sources(observed: &Observed<'_>, family: Family, previous: &Record) -> BTreeM
 fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, changes: &mut Changes) {
     let name = gateway_name(&observed.key.1);
     let existing = named(observed.services, &name);
-    let service = named(observed.services, &observed.key.1).filter(|_| !record.admitted.is_empty());
+    // Importers would send to new ports that no node serves. Existing ones outlast a restart of the firewall.
+    let is_served = existing.is_some() || ready_nodes(observed).any(|(node, agent)| serves(observed, node, agent));
+    let service = named(observed.services, &observed.key.1).filter(|_| is_served && !record.admitted.is_empty());
     let (Some(owner), Some(offer), Some(service)) = (observed.export, offer, service) else {
         changes.remove(&SERVICES, existing);
         changes.slices(&name, observed.slices, Vec::new());
@@ -259,22 +261,18 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
         return changes.remove(&SERVICES, existing);
     }
 
-    let is_open = |name: &str| {
-        let stored = stored.iter().flat_map(|stored| &stored.ports).find(|port| port.name == name);
-        let nodes = observed.site.nodes.iter().flat_map(Nodes::ready);
-        let is_restricted =
-            stored.and_then(|it| Some(observed.firewalls.admits(it.node_port?, it.target_port != CLOSED, nodes)));
-        !observed.site.settings.needs_firewall || is_restricted == Some(true)
-    };
     // These fields are copied as they are, with whatever a newer server has added inside them.
     let spec = &service["spec"];
     let port = |port: &Value| {
-        let target = if is_open(text(port, "/name")) { port["targetPort"].clone() } else { json!(CLOSED) };
+        let target = &port["targetPort"];
         json!({ "name": port["name"], "protocol": port["protocol"], "port": port["port"], "targetPort": target })
     };
     let ranges: BTreeSet<&str> = record.admitted.values().flatten().map(String::as_str).collect();
     let mut metadata = owned_metadata(&name, owner);
     metadata["annotations"][NODE_PORT_RANGES_ANNOTATION] = json!(Vec::from_iter(ranges).join(","));
+    if is_reserved(observed, existing) {
+        metadata["labels"][PROXY_NAME_LABEL] = json!(PROXY_NAME);
+    }
     let gateway = json!({
         "type": "NodePort",
         "ipFamilies": [family],
@@ -290,8 +288,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
     // Without a selector, no controller gives the gateway its endpoints.
     let slices = offer.pods.iter().filter(|_| !offer.has_selector).enumerate().map(|(at, group)| {
         let mut endpoints = group.endpoints.iter().map(|endpoint| (endpoint, endpoint.state == State::Ready));
-        let ports: Vec<_> = group.ports.iter().filter(|port| is_open(&port.name)).cloned().collect();
-        changes::slice(owned_metadata(&format!("{name}.{at}"), owner), family, &ports, &mut endpoints)
+        changes::slice(owned_metadata(&format!("{name}.{at}"), owner), family, &group.ports, &mut endpoints)
     });
     changes.slices(&name, observed.slices, slices.collect());
 }
@@ -343,9 +340,9 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
         let message =
             format!("No ready node has an {family:?} address that other clusters could reach. Check the nodes.");
         not_ready("NoNodeAddress", &message)
-    } else if let Some(node) = unprotected_node(observed) {
+    } else if let Some((node, _)) = ready_nodes(observed).find(|(node, agent)| !serves(observed, node, *agent)) {
         let message = format!(
-            "Node {node} runs no firewall, so its node ports would admit any client. Apply \
+            "Node {node} runs no firewall, so its node ports are closed. Apply \
              docs/manifests/federation-firewall.yaml, or if something else restricts them, annotate the Cluster \
              {OPEN_NODE_PORTS_ANNOTATION}=true."
         );
@@ -357,9 +354,21 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
     }
 }
 
-fn unprotected_node<'a>(observed: &Observed<'a>) -> Option<&'a str> {
-    let nodes = observed.site.nodes.as_ref().filter(|_| observed.site.settings.needs_firewall)?;
-    nodes.ready().find(|node| !observed.firewalls.runs_on(node))
+fn ready_nodes<'a>(observed: &Observed<'a>) -> impl Iterator<Item = (&'a str, Agent)> {
+    observed.site.nodes.iter().flat_map(|nodes| &nodes.agents).map(|(node, agent)| (node.as_str(), *agent))
+}
+
+fn serves(observed: &Observed<'_>, node: &str, agent: Agent) -> bool {
+    observed.site.settings.opens_node_ports || observed.firewalls.serves(node, agent)
+}
+
+/// Whether kube-proxy is to ignore the gateway. That waits for the upgrade of the cluster's agents, and is not undone
+/// for an old one that joins later.
+fn is_reserved(observed: &Observed<'_>, existing: Option<&Value>) -> bool {
+    let was_reserved = existing.is_some_and(|gateway| label(gateway, PROXY_NAME_LABEL) == Some(PROXY_NAME));
+    let is_upgraded = ready_nodes(observed).all(|(_, agent)| agent != Agent::EarlierQuorate);
+
+    !observed.site.settings.opens_node_ports && (was_reserved || is_upgraded)
 }
 
 /// A sentence about the importers that cannot apply the offer's weights, if there are any.

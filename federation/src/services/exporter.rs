@@ -107,8 +107,7 @@ fn settings(cluster: &Cluster) -> Settings {
         import_only: cluster.spec.import_only,
         egress_ranges: cluster.spec.egress_ranges.clone(),
         upstream: cluster.status.distribution == "Kubernetes",
-        needs_firewall: cluster.status.distribution != "Quorate"
-            && cluster.metadata.annotations.get(OPEN_NODE_PORTS_ANNOTATION).is_none_or(|it| it != "true"),
+        opens_node_ports: cluster.metadata.annotations.get(OPEN_NODE_PORTS_ANNOTATION).is_some_and(|it| it == "true"),
         encrypt: cluster.spec.encrypt,
     }
 }
@@ -175,7 +174,7 @@ struct Watches {
     records: Mirror,
     /// Nodes, control plane addresses and namespaces, once any cluster exports something or needs tunnels.
     topology: Option<[Mirror; 3]>,
-    /// Services, EndpointSlices and the firewalls' Leases, once this cluster exports something.
+    /// Services, EndpointSlices and the firewalls' pods, once this cluster exports something.
     backends: Option<[Mirror; 3]>,
     rest: Client,
     queue: Arc<Queue>,
@@ -206,10 +205,11 @@ impl Watches {
             ]);
         }
         if self.backends.is_none() && exports {
+            let firewalls = all(firewall::PODS).namespace(firewall::NAMESPACE).labels(firewall::SELECTOR);
             self.backends = Some([
                 watch(all(SERVICES), Index::Service),
                 watch(all(SLICES), Index::Service),
-                watch(all(firewall::LEASES).namespace(firewall::NAMESPACE), Index::All(firewall::project_lease)),
+                watch(firewalls, Index::All(firewall::project_pod)),
             ]);
         }
         self.topology.iter().flatten().chain(self.backends.iter().flatten()).all(Mirror::is_synced)
@@ -249,7 +249,7 @@ impl Watches {
         shared.lock().publish_offers(cluster, offers);
 
         let Some([.., namespaces]) = &self.topology else { return Vec::new() };
-        let firewalls = self.backends.as_ref().map_or_default(|[.., leases]| Firewalls::of(&leases.all()));
+        let firewalls = self.backends.as_ref().map_or_default(|[.., pods]| Firewalls::of(&pods.all()));
         let (now, mut plans) = (self.rest.now(), Vec::new());
         for (key, export, invalid, services, slices) in &inputs {
             let mut directory = shared.lock();

@@ -1,63 +1,60 @@
-//! How the hub learns that the nodes of an upstream cluster restrict a node port, so that it may lead to pods.
+//! Which nodes of a member cluster serve the node ports of its exports. Pure.
 //!
-//! kube-proxy admits any client. So each node's firewall lists the ports that it restricts in a Lease, and until all have,
-//! a port of the gateway Service targets a name that no container has.
+//! kube-proxy would admit any client, so the gateway Service is reserved for Quorate's proxy. A Quorate agent has that,
+//! and any other node needs the firewall's pod. Without either, the node's ports stay closed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::sync::watch;
 
-use super::{MANAGER, name};
-use crate::client::{Client, Resource, text};
+use crate::client::{Resource, text};
+use crate::cluster::is_quorate;
+use crate::object;
 
-pub(super) const LEASES: Resource = Resource::new("coordination.k8s.io/v1", "leases", "Lease");
-/// Of its own, since the right to write Leases in `kube-system` would let a node take over the controllers.
-pub(super) const NAMESPACE: &str = "quorate-firewall";
-/// The `targetPort` of a node port that leads nowhere.
-pub(super) const CLOSED: &str = "quorate-closed";
-const PORTS_ANNOTATION: &str = "federation.quorate.io/restricted-node-ports";
-const RETRY: Duration = Duration::from_secs(2);
+pub(super) const PODS: Resource = Resource::new("v1", "pods", "Pod");
+/// As in the firewall's manifest.
+pub(super) const NAMESPACE: &str = "kube-system";
+pub(super) const SELECTOR: &str = "app.kubernetes.io/name=quorate-federation-firewall";
 
-/// Keeps the node's Lease equal to `restricted`, until that is closed.
-pub async fn confirm_firewall(member: Client, node: &str, mut restricted: watch::Receiver<BTreeSet<i32>>) {
-    while restricted.changed().await.is_ok() {
-        loop {
-            let ports = json!(*restricted.borrow_and_update()).to_string();
-            let metadata = json!({"name": node, "annotations": {PORTS_ANNOTATION: ports}});
-            let lease = json!({"apiVersion": LEASES.api_version, "kind": LEASES.kind, "metadata": metadata});
-            let Err(error) = member.apply(&LEASES.path(NAMESPACE, node), MANAGER, &lease).await else { break };
+/// The program that runs a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Agent {
+    Kubelet,
+    Quorate,
+    /// Of 0.3.0 or earlier: it enforces the source ranges, but ignores a reserved Service.
+    EarlierQuorate,
+}
 
-            tracing::warn!(%error, "new node ports stay closed until the firewall's Lease is written; apply its manifest");
-            member.env().clock.sleep(RETRY).await;
+impl Agent {
+    /// Agents have published their addresses since the release that brought reserved Services.
+    pub(super) fn of(node: &Value, publishes_addresses: bool) -> Self {
+        match (is_quorate(text(node, "/status/nodeInfo/kubeletVersion")), publishes_addresses) {
+            (false, _) => Self::Kubelet,
+            (true, true) => Self::Quorate,
+            (true, false) => Self::EarlierQuorate,
         }
     }
 }
 
-/// The fields of a Lease that [`Firewalls::of`] reads.
-pub(super) fn project_lease(lease: &Value) -> Value {
-    json!({"metadata": {"name": name(lease)}, "ports": lease["metadata"]["annotations"][PORTS_ANNOTATION]})
+/// The node of a firewall's pod, if that is ready.
+pub(super) fn project_pod(pod: &Value) -> Value {
+    let is_ready = object::has_condition(pod, "Ready").is_ok_and(|is_ready| is_ready);
+    json!(is_ready.then(|| text(pod, "/spec/nodeName")))
 }
 
-/// The restricted node ports, by node.
+/// The nodes on which a firewall runs.
 #[derive(Debug, Default)]
-pub(super) struct Firewalls(BTreeMap<String, BTreeSet<i64>>);
+pub(super) struct Firewalls(BTreeSet<String>);
 
 impl Firewalls {
-    pub(super) fn of(leases: &[Arc<Value>]) -> Self {
-        let ports = |lease: &Value| serde_json::from_str(text(lease, "/ports")).ok();
-        Self(leases.iter().filter_map(|lease| Some((name(lease).to_owned(), ports(lease)?))).collect())
+    /// From projected pods.
+    pub(super) fn of(pods: &[Arc<Value>]) -> Self {
+        Self(pods.iter().filter_map(|node| Some(node.as_str()?.to_owned())).collect())
     }
 
-    pub(super) fn runs_on(&self, node: &str) -> bool {
-        self.0.contains_key(node)
-    }
-
-    /// A port opens once all `nodes` restrict it. It stays open while any node does, or each new node would cut the traffic.
-    pub(super) fn admits<'a>(&self, port: i64, is_open: bool, mut nodes: impl Iterator<Item = &'a str>) -> bool {
-        let is_known = self.0.values().any(|ports| ports.contains(&port));
-        is_known && (is_open || nodes.all(|node| self.0.get(node).is_some_and(|ports| ports.contains(&port))))
+    pub(super) fn serves(&self, node: &str, agent: Agent) -> bool {
+        agent != Agent::Kubelet || self.0.contains(node)
     }
 }

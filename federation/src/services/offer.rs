@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::changes::{Condition, named};
-use super::firewall::CLOSED;
+use super::firewall::Agent;
 use super::model::{Entry, Family, Group, Port, Properties, State, count, groups_of, ipv4};
 use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, ServiceStatus, Slice};
 use super::settings::parse_backends;
@@ -103,8 +103,7 @@ pub(super) fn offer(
             ..load_balancer(service)?
         }),
     };
-    let mut gateway: ServiceSpec = object::spec(named(services, &gateway_name(&meta.name)).unwrap_or(&Value::Null))?;
-    gateway.ports.retain(|port| port.target_port != CLOSED);
+    let gateway: ServiceSpec = object::spec(named(services, &gateway_name(&meta.name)).unwrap_or(&Value::Null))?;
     Ok(Ok(Offer {
         unprobed,
         preserves_source: setting(PRESERVE_SOURCE_ANNOTATION) == "true",
@@ -187,6 +186,8 @@ fn exported(entries: BTreeMap<String, String>, field: &str, invalid: &mut Vec<St
 pub(super) struct Nodes {
     /// Where other clusters reach the ready nodes, by name: at most one address of each family.
     gateways: BTreeMap<String, Vec<IpAddr>>,
+    /// Of the ready nodes, by name.
+    pub agents: BTreeMap<String, Agent>,
     /// Where its requests and probes come from: all nodes, and the control plane.
     pub sources: Vec<Ipv4Net>,
     ipv6_sources: Vec<Ipv6Net>,
@@ -202,6 +203,7 @@ struct Node {
     /// In order of preference.
     addresses: Vec<IpAddr>,
     is_ready: bool,
+    agent: Agent,
     pod_ranges: Vec<String>,
     wireguard: Published,
 }
@@ -218,6 +220,7 @@ impl Node {
             name: meta.name.clone(),
             addresses: external.chain(internal).collect(),
             is_ready: object::has_condition(node, "Ready")?,
+            agent: Agent::of(node, published.is_some()),
             pod_ranges: object::spec::<NodeSpec>(node)?.pod_cidrs,
             wireguard: Published::of(node),
         })
@@ -241,6 +244,7 @@ impl Nodes {
     /// From projected Nodes, and the EndpointSlices of the `kubernetes` Service. `None` if any does not decode.
     pub(super) fn of(nodes: &[Arc<Value>], control_plane: &[Arc<Value>]) -> Option<Self> {
         let (mut gateways, mut ends) = (BTreeMap::new(), Vec::new());
+        let mut agents = BTreeMap::new();
         let (mut all, mut pod_ranges) = (Vec::new(), Vec::new());
         for node in nodes {
             let node = Node::deserialize(&**node).ok()?;
@@ -255,6 +259,7 @@ impl Nodes {
             });
             if node.is_ready {
                 let ipv6 = addresses.iter().copied().find(IpAddr::is_ipv6);
+                agents.insert(node.name.clone(), node.agent);
                 gateways.insert(node.name, endpoint.map(IpAddr::V4).into_iter().chain(ipv6).collect());
             }
             all.extend(addresses);
@@ -272,16 +277,12 @@ impl Nodes {
             }
         }
         let (sources, ipv6_sources) = (Ipv4Net::aggregate(&sources), Ipv6Net::aggregate(&ipv6_sources));
-        Some(Self { gateways, sources, ipv6_sources, pod_ranges: Ipv4Net::aggregate(&pod_ranges), ends })
+        Some(Self { gateways, agents, sources, ipv6_sources, pod_ranges: Ipv4Net::aggregate(&pod_ranges), ends })
     }
 
     /// Whether the cluster can have no IPv4 Services: its nodes and members have only IPv6, and so have its pods.
     pub(super) fn is_ipv6_only(&self) -> bool {
         self.pod_ranges.is_empty() && self.sources.is_empty() && !self.ipv6_sources.is_empty()
-    }
-
-    pub(super) fn ready(&self) -> impl Iterator<Item = &str> {
-        self.gateways.keys().map(String::as_str)
     }
 
     /// The addresses of all ready nodes, sorted.

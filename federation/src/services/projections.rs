@@ -66,7 +66,6 @@ pub(super) struct ApiPort {
     pub app_protocol: Option<String>,
     pub port: Option<i64>,
     pub node_port: Option<i64>,
-    pub target_port: Value,
 }
 
 #[derive(Default, Deserialize)]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::changes::{Condition, Write};
 use super::directory::{Directory, Settings, Site};
-use super::firewall::{CLOSED, Firewalls};
+use super::firewall::Firewalls;
 use super::model::Record;
 use super::offer::{self, Nodes};
 use super::probe::History;
@@ -15,6 +15,7 @@ use super::{Proxy, SpillOver, export_plan, gateway_name, import_name, import_pla
 use crate::client::{items, text};
 use crate::watcher::Key;
 
+const QUORATE: (&str, bool) = ("v1.37.0+quorate.0.4.0", true);
 const NOW: &str = "2026-01-01T00:00:00Z";
 
 fn key() -> Key {
@@ -34,20 +35,20 @@ struct Member {
     /// A second node, 192.0.2.1N, without pods.
     has_spare_node: bool,
     has_ipv4: bool,
-    leases: Vec<Arc<Value>>,
-    is_gateway_closed: bool,
+    /// Its `kubeletVersion`, and whether it publishes its addresses.
+    agent: (&'static str, bool),
+    firewalls: Vec<Arc<Value>>,
+    /// The labels of its gateway Service, if it has one.
+    gateway: Option<Value>,
 }
 
 impl Member {
     fn services(&self) -> Vec<Arc<Value>> {
         let mut ports = self.spec["ports"].clone();
         ports[0]["nodePort"] = json!(30000);
-        if self.is_gateway_closed {
-            ports[0]["targetPort"] = json!(CLOSED);
-        }
-        let gateway = json!({ "metadata": { "name": gateway_name("web") }, "spec": { "ports": ports, "ipFamilies": self.spec["ipFamilies"].as_array().cloned().unwrap_or_default() } });
+        let gateway = json!({ "metadata": { "name": gateway_name("web"), "labels": self.gateway }, "spec": { "ports": ports, "ipFamilies": self.spec["ipFamilies"].as_array().cloned().unwrap_or_default() } });
         let service = json!({ "metadata": { "name": "web", "annotations": self.annotations }, "spec": self.spec });
-        let count = if self.spec["clusterIP"] == "None" { 1 } else { 2 };
+        let count = if self.spec["clusterIP"] == "None" || self.gateway.is_none() { 1 } else { 2 };
         [service, gateway].into_iter().take(count).map(Arc::new).collect()
     }
 
@@ -68,7 +69,16 @@ impl Member {
         let addresses = addresses.map(|address| json!({ "type": "InternalIP", "address": address }));
         let pods =
             if self.has_ipv4 { format!("10.{}.0.0/24", self.number) } else { format!("fd00:{}::/64", self.number) };
-        let node = offer::project_node(&json!({
+        let project = |mut node: Value| {
+            node["status"]["nodeInfo"]["kubeletVersion"] = json!(self.agent.0);
+            if self.agent.1 {
+                let addresses: Vec<_> =
+                    items(&node, "/status/addresses").iter().map(|it| text(it, "/address")).collect();
+                node["metadata"]["annotations"] = json!({ "quorate.io/node-addresses": addresses.join(",") });
+            }
+            offer::project_node(&node)
+        };
+        let node = project(json!({
             "metadata": { "name": "a" },
             "spec": { "podCIDRs": [pods] },
             "status": {
@@ -76,7 +86,7 @@ impl Member {
                 "conditions": [{ "type": "Ready", "status": "True" }],
             },
         }));
-        let spare = offer::project_node(&json!({
+        let spare = project(json!({
             "metadata": { "name": "b" },
             "status": {
                 "addresses": [{ "type": "InternalIP", "address": format!("192.0.2.1{}", self.number) }],
@@ -111,8 +121,9 @@ impl World {
             reached: true,
             has_spare_node: false,
             has_ipv4: true,
-            leases: Vec::new(),
-            is_gateway_closed: false,
+            agent: QUORATE,
+            firewalls: Vec::new(),
+            gateway: Some(json!({})),
         };
         Self([("paris", member(1, "europe")), ("rome", member(2, "europe")), ("ohio", member(3, "america"))].into())
     }
@@ -136,7 +147,7 @@ impl World {
             invalid: None,
             services: &member.services(),
             slices: &member.slices(),
-            firewalls: &Firewalls::of(&member.leases),
+            firewalls: &Firewalls::of(&member.firewalls),
             refusal: None,
             now: NOW,
         });
@@ -638,25 +649,47 @@ fn the_backends_of_a_long_name_are_distinct_labels() {
 }
 
 #[test]
-fn an_upstream_node_port_leads_to_pods_only_once_every_node_restricts_it() {
-    let lease = |node, ports| Arc::new(json!({"metadata": {"name": node}, "ports": ports}));
-    for (leases, was_closed, is_closed, reason) in [
+fn an_upstream_cluster_gets_node_ports_once_a_firewall_runs_and_keeps_them_without() {
+    for (firewalls, had_gateway, has_gateway, reason) in [
+        (vec![], false, false, "NoFirewall"),
+        (vec!["a"], false, true, "NoFirewall"),
+        (vec!["a", "b"], false, true, "Pending"),
+        (vec!["a", "b"], true, true, "Exported"),
         (vec![], true, true, "NoFirewall"),
-        (vec![lease("a", "[30000]")], true, true, "NoFirewall"),
-        (vec![lease("a", "[30000]"), lease("b", "[]")], true, true, "Pending"),
-        (vec![lease("a", "[30000]"), lease("b", "[30000]")], true, false, "Pending"),
-        (vec![lease("a", "[30000]"), lease("b", "[30000]")], false, false, "Exported"),
-        (vec![lease("a", "[30000]")], false, false, "NoFirewall"),
-        (vec![], false, true, "NoFirewall"),
     ] {
         let mut world = World::new();
         let ohio = world.at("ohio");
-        (ohio.settings.needs_firewall, ohio.has_spare_node) = (true, true);
-        (ohio.leases, ohio.is_gateway_closed) = (leases.clone(), was_closed);
+        ohio.agent = ("v1.37.0", false);
+        ohio.has_spare_node = true;
+        ohio.firewalls = firewalls.iter().map(|node| Arc::new(json!(node))).collect();
+        ohio.gateway = had_gateway.then(|| json!({}));
+
+        let writes = world.hub_writes("ohio", None).0;
+        assert_eq!(writes.iter().any(|it| it["kind"] == "Service"), has_gateway, "{firewalls:?}");
+        assert_eq!(world.reasons("ohio")[1], reason, "{firewalls:?}");
+    }
+}
+
+#[test]
+fn kube_proxy_serves_a_node_port_only_by_consent_or_until_the_agents_are_upgraded() {
+    let reserved = json!({ "service.kubernetes.io/service-proxy-name": "quorate" });
+    let earlier = ("v1.37.0+quorate.0.3.0", false);
+
+    for (agent, consents, labels, is_reserved) in [
+        (QUORATE, false, json!({}), true),
+        (("v1.37.0", false), false, json!({}), true),
+        (("v1.37.0", false), true, reserved.clone(), false),
+        (earlier, false, json!({}), false),
+        (earlier, false, reserved, true),
+    ] {
+        let mut world = World::new();
+        let ohio = world.at("ohio");
+        ohio.agent = agent;
+        ohio.settings.opens_node_ports = consents;
+        ohio.gateway = Some(labels);
 
         let gateway = world.hub_writes("ohio", None).0.remove(0);
-        assert_eq!(gateway["spec"]["ports"][0]["targetPort"] == CLOSED, is_closed, "{leases:?}");
-        assert_eq!(world.reasons("ohio")[1], reason, "{leases:?}");
-        assert_eq!(world.record("paris")["spec"]["exports"][2]["route"] == "NodePorts", !was_closed);
+        let proxy = &gateway["metadata"]["labels"]["service.kubernetes.io/service-proxy-name"];
+        assert_eq!(proxy == "quorate", is_reserved, "{agent:?} {consents}");
     }
 }

@@ -16,7 +16,7 @@ pub(crate) use self::convert::{service_from, slice_from, slice_from_endpoints};
 #[cfg(test)]
 pub(crate) use self::entry::MAX_WEIGHT;
 pub(crate) use self::entry::{EndpointHints, ServiceEntry, SliceEntry, UNIT_WEIGHT};
-use self::exposure::Exposure;
+use self::exposure::{Exposure, Proxy};
 pub(crate) use self::object::{Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, Slice};
 
 mod convert;
@@ -154,7 +154,7 @@ impl Catalog {
 
     /// The Service, unless it is another proxy's.
     pub(crate) fn proxied_service(&self, key: &ServiceKey) -> Option<&Service> {
-        self.service(key).filter(|_| self.exposure(key).is_none_or(|exposure| !exposure.has_other_proxy))
+        self.service(key).filter(|_| self.exposure(key).is_none_or(|exposure| exposure.proxy != Proxy::Other))
     }
 
     /// The endpoints of a Service, without those of slices that are labelled as headless.

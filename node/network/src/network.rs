@@ -55,6 +55,7 @@ mod enforcer;
 mod fallback;
 pub mod faults;
 pub mod feed;
+pub mod firewall;
 pub mod firewalld;
 pub mod foreign;
 mod host_check;

@@ -19,7 +19,6 @@
 
 pub mod conntrack;
 pub(crate) mod family;
-pub mod firewall;
 pub(crate) mod health;
 pub(crate) mod maps;
 pub mod nft;

@@ -243,6 +243,13 @@ impl Node {
         self.agent = Some(Agent::start(&self.namespace, config, api.clone()));
     }
 
+    pub(crate) fn restart_without_proxy(&mut self, api: &FakeApi) {
+        self.stop();
+        let mut config = self.config();
+        config.without.proxy = true;
+        self.agent = Some(Agent::start(&self.namespace, config, api.clone()));
+    }
+
     pub(crate) fn stop(&mut self) {
         self.agent = None;
     }

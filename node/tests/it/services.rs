@@ -1,12 +1,12 @@
 //! The service rules in the kernel: who answers, and as whom it sees the client.
 
 use std::collections::BTreeSet;
-use std::io::{ErrorKind, Read};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::lab::{Namespace, PATIENCE, Pod, Room, answer, ask_tcp, ask_udp, eventually, udp_client};
+use crate::lab::{Namespace, PATIENCE, Pod, Room, admitted, answer, ask_tcp, ask_udp, dropped, eventually, udp_client};
 
 pub(crate) const VIP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 50);
 /// With three endpoints, the chance that one of them gets none of so many connections is below one in a million.
@@ -335,4 +335,71 @@ fn connections_to_the_api_end_with_a_lost_member_and_outlast_one_that_only_leave
     }
     kept.set_nonblocking(true).unwrap();
     assert_eq!(kept.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn connections_to_a_node_s_pods_are_reset_once_it_is_both_silent_and_not_ready() {
+    let room = Room::new();
+    let near = room.node(1);
+    let far = room.node(2);
+    let client = near.pod("client");
+    let server = far.pod("server");
+    let report = |status: &str| {
+        let mut node = room.api.get("nodes", "n2").unwrap();
+        node["status"]["conditions"] = json!([{"type": "Ready", "status": status}]);
+        room.api.put("nodes", node);
+    };
+    let is_lost = || near.nft("list set ip quorate lost_pods").contains("10.244.2.0/24");
+
+    // A node is probed only for its endpoints, and must have answered once.
+    let _listener = server.namespace.inside(|| TcpListener::bind("0.0.0.0:8080").unwrap());
+    let probed = far.namespace.inside(|| TcpListener::bind("0.0.0.0:10250").unwrap());
+    publish(&room, json!({}), &[&server]);
+    report("Unknown");
+    probed.accept().unwrap();
+    let connect = || client.namespace.inside(|| TcpStream::connect_timeout(&(VIP, 80).into(), PATIENCE / 10));
+    let mut connection = eventually("the client connects", connect);
+    assert!(!is_lost(), "its probes succeed");
+
+    far.namespace.ip(&["link", "set", "eth0", "down"]);
+    eventually("the node is lost", || is_lost().then_some(()).ok_or("not yet"));
+    connection.write_all(b"?").unwrap();
+    connection.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(connection.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+
+    report("True");
+    eventually("the control plane still hears it", || (!is_lost()).then_some(()).ok_or("not yet"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn beside_another_proxy_only_a_reserved_service_gets_its_node_port() {
+    let room = Room::new();
+    let mut node = room.node(1);
+    let admitted_node = room.node(2);
+    let stranger = room.node(3);
+    node.restart_without_proxy(&room.api);
+    let server = node.pod("server");
+    server.serve(8080);
+    // As under Docker, with kube-proxy's exceptions.
+    node.nft(
+        "add table ip host; add chain ip host forward { type filter hook forward priority 0; policy drop; }; \
+         add rule ip host forward meta mark & 0x4000 != 0 accept; add rule ip host forward ct state established accept",
+    );
+
+    let mut gateway = service(json!({"type": "NodePort", "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}));
+    gateway["metadata"]["annotations"] =
+        json!({"quorate.io/node-port-source-ranges": format!("{}/32", admitted_node.address)});
+    gateway["metadata"]["labels"] = json!({"service.kubernetes.io/service-proxy-name": "quorate"});
+    room.api.put("services", gateway.clone());
+    room.api.put("endpointslices", slice(&[server.endpoint()]));
+    assert_eq!(admitted(&admitted_node.namespace, node.address, 30080).0, "server");
+    dropped(&stranger.namespace, node.address, 30080);
+
+    gateway["metadata"]["labels"] = json!({});
+    room.api.put("services", gateway);
+    let is_refused = || ask_tcp(&admitted_node.namespace, node.address, 30080) == Err(ErrorKind::ConnectionRefused);
+    eventually("the port is the other proxy's", || is_refused().then_some(()).ok_or("not yet"));
+    dropped(&stranger.namespace, node.address, 30080);
 }

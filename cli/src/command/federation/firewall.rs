@@ -1,15 +1,12 @@
-//! `quorate federation firewall`: restricts the node ports of exports on a node that runs kube-proxy.
+//! `quorate federation firewall`: serves the node ports of exports, to the fleet alone, on a node that runs kube-proxy.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anyhow::anyhow;
+use anyhow::Context;
 use clap::Args;
-use quorate_env::Env;
-use quorate_federation::client::api_client;
-use quorate_federation::services::{SERVICE_LABEL, confirm_firewall};
-use quorate_node_network::proxy::firewall;
-use tokio::sync::watch;
+use quorate_env::{Env, Scope};
+use quorate_federation::services::SERVICE_LABEL;
+use quorate_node_network::network::firewall;
 
 use crate::command;
 use crate::flags::commands::LogFormat;
@@ -39,16 +36,14 @@ pub(super) fn run(flags: &Firewall) -> anyhow::Result<()> {
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let client = member.client()?;
-        tracing::info!("restricting the node ports of exported services");
-        let (restricted, confirmed) = watch::channel(BTreeSet::new());
+        let scope = Scope::root("firewall");
+
+        tracing::info!("serving the node ports of exported services");
         tokio::select! {
-            // A firewall that has failed also ends the confirmations.
-            biased;
             signal = shutdown::requested() => signal,
-            error = firewall::run(client.clone(), SERVICE_LABEL, restricted, Env::real()) => {
-                Err(anyhow!(error).context("the firewall needs nftables, the node's network and CAP_NET_ADMIN"))
+            outcome = firewall::run(&client, &node, SERVICE_LABEL, &Env::real(), &scope) => {
+                outcome.context("the firewall needs nftables, the node's network and CAP_NET_ADMIN")
             }
-            () = confirm_firewall(api_client(client, Env::real()), &node, confirmed) => Ok(()),
         }
     })
 }

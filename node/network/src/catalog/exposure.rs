@@ -4,14 +4,12 @@ use std::net::Ipv6Addr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{ObjectReference, Service};
-use quorate_api::quorate::network::NODE_PORT_RANGES_ANNOTATION;
+use quorate_api::quorate::network::{NODE_PORT_RANGES_ANNOTATION, PROXY_NAME, PROXY_NAME_LABEL};
 
 use super::{ServiceKey, convert};
 
 /// The older form of `spec.loadBalancerSourceRanges`; the field takes precedence.
 const LOAD_BALANCER_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-/// The label that hands a Service to another proxy.
-const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// How much of an invalid range an event quotes.
 const MAX_QUOTED_CHARS: usize = 64;
 
@@ -24,11 +22,31 @@ pub(crate) struct Exposure {
     /// The first entry of [`NODE_PORT_RANGES_ANNOTATION`] that is no range.
     pub(crate) invalid_range: Option<String>,
     pub(crate) health_check_port: Option<u16>,
-    /// Another proxy implements it, so it gets no rules here.
-    pub(crate) has_other_proxy: bool,
+    pub(crate) proxy: Proxy,
     /// The IPv6 counterparts of the Service's `external_ips` and `ingress_ips`.
     pub(crate) external_ipv6: Vec<Ipv6Addr>,
     pub(crate) ingress_ipv6: Vec<Ipv6Addr>,
+}
+
+/// The proxy that implements a Service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Proxy {
+    /// Whichever serves the node.
+    #[default]
+    Any,
+    /// Ours, also on a node that another serves.
+    Ours,
+    Other,
+}
+
+impl Proxy {
+    fn of(service: &Service) -> Self {
+        match service.metadata.labels.as_ref().and_then(|labels| labels.get(PROXY_NAME_LABEL)) {
+            None => Self::Any,
+            Some(name) if name == PROXY_NAME => Self::Ours,
+            Some(_) => Self::Other,
+        }
+    }
 }
 
 impl Exposure {
@@ -46,7 +64,7 @@ impl Exposure {
             invalid_range: invalid,
             node_port_ranges: node_ports.as_deref().map(ranges),
             health_check_port: spec.health_check_node_port.and_then(|port| port.try_into().ok()).filter(|p| *p != 0),
-            has_other_proxy: service.metadata.labels.iter().any(|labels| labels.contains_key(PROXY_NAME_LABEL)),
+            proxy: Proxy::of(service),
             external_ipv6: convert::addresses(spec.external_ips.as_ref()),
             ingress_ipv6: convert::ingress_ips(service),
         };

@@ -32,6 +32,7 @@ use super::wireguard::guard::Guard;
 use super::wireguard::record::Record;
 use super::wireguard::{self, plan};
 use super::{ipv6, vxlan, witnesses};
+use crate::catalog::exposure::Proxy;
 use crate::catalog::{Change, ServiceKey, SharedCatalog};
 use crate::events::{Level, Recorder};
 use crate::proxy::family::Family;
@@ -39,7 +40,7 @@ use crate::proxy::health::HealthChecks;
 use crate::proxy::nft;
 use crate::proxy::planner::{PublishedPort, Viewpoint};
 use crate::proxy::progress::Progress;
-use crate::proxy::ruleset::{Neighbours, Ruleset};
+use crate::proxy::ruleset::{Neighbours, Program, Ruleset};
 use crate::proxy::timing::Timing;
 
 /// How long changes are collected before they are written.
@@ -194,7 +195,7 @@ fn tables(setup: &Setup) -> [ServiceTable; 2] {
     let table = |family: Family, local_pods: Option<Ipv4Net>, services: Option<Ipv4Net>, addresses: Vec<IpAddr>| {
         let own_dns = setup.own_dns.filter(|address| family.has(*address));
         let viewpoint = Viewpoint { family, node: setup.node.clone(), local_pods: local_pods.map(IpNet::V4), own_dns };
-        ServiceTable::new(Ruleset { family, others, services, own_dns }, viewpoint, addresses)
+        ServiceTable::new(Ruleset { program: Program::Agent, family, others, services, own_dns }, viewpoint, addresses)
     };
 
     [
@@ -362,6 +363,7 @@ impl Owner {
         }
         let dirty = std::mem::take(&mut self.dirty);
         self.plan_services(&dirty);
+        self.plan_lost_pods();
         let written = match self.write().await {
             Ok(written) => written,
             Err(error) => {
@@ -403,9 +405,6 @@ impl Owner {
     }
 
     fn plan_services(&mut self, dirty: &BTreeSet<ServiceKey>) {
-        if !self.setup.proxy {
-            return;
-        }
         let catalog = self.setup.catalog.read();
         let dead = &*self.liveness.dead.borrow() | &self.blocked;
         let zone = self.nodes.zone(&self.setup.node);
@@ -416,13 +415,26 @@ impl Owner {
         }
     }
 
+    /// A node is lost when both this node's probes and the control plane say so. Otherwise a client with an open
+    /// connection to one of its pods would retransmit for a quarter of an hour.
+    fn plan_lost_pods(&mut self) {
+        let dead = self.liveness.dead.borrow();
+        let lost = dead.iter().filter_map(|name| self.nodes.entry(name)).filter(|entry| !entry.node.ready);
+        let ranges = lost.flat_map(|entry| [entry.node.pods.map(IpNet::V4), entry.ipv6_pods.map(IpNet::V6)]);
+        let ranges: Vec<IpNet> = ranges.flatten().collect();
+
+        for table in &mut self.tables[..self.families] {
+            table.set_lost_ranges(&ranges);
+        }
+    }
+
     /// Only once the rules are in force: a load balancer sends traffic as soon as a check succeeds.
     fn serve_health_checks(&mut self, dirty: &BTreeSet<ServiceKey>) {
         self.health.set_proxy_healthy(true);
         self.health.set_node_leaving(self.nodes.is_leaving(&self.setup.node));
         let catalog = self.setup.catalog.read();
         for key in dirty.iter().filter(|_| self.setup.proxy) {
-            let exposure = catalog.exposure(key).filter(|exposure| !exposure.has_other_proxy);
+            let exposure = catalog.exposure(key).filter(|exposure| exposure.proxy != Proxy::Other);
             let port = exposure.and_then(|exposure| exposure.health_check_port);
             self.health.set(key, port, catalog.groups_of(key), &self.setup.node);
         }
@@ -432,7 +444,7 @@ impl Owner {
         // First, so that no rule leads to an endpoint whose range is not protected.
         self.write_guard().await?;
         let (used, unused) = self.tables.split_at_mut(self.families);
-        for table in unused.iter().filter(|_| !self.loaded) {
+        for table in unused.iter_mut().filter(|_| !self.loaded) {
             table.remove_stale(&self.clock).await?;
         }
         let mut written = Vec::new();

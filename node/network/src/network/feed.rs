@@ -92,6 +92,16 @@ pub(super) fn member_updates(client: &Client, env: &Env, scope: &Scope) -> mpsc:
     receiver
 }
 
+/// For the firewall of exports: the Services and EndpointSlices that a label selector matches.
+pub(super) fn labelled_updates(client: &Client, labels: &str, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
+    let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
+    for (name, source) in [("watch-services", Source::Services), ("watch-slices", Source::Slices)] {
+        let events = watch::labelled_events(client, source.path(), labels, env);
+        scope.spawn_lasting_until_cancelled(name, forward(source, events, sender.clone()));
+    }
+    receiver
+}
+
 async fn forward(source: Source, mut events: Events<Object>, sender: mpsc::Sender<Update>) {
     let mut list = Batch::default();
     while let Some(event) = events.next().await {

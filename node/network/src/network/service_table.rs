@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use quorate_env::Clock;
 
 use super::liveness;
+use crate::catalog::exposure::{Exposure, Proxy};
 use crate::catalog::{Catalog, ServiceKey};
 use crate::proxy::conntrack::{self, TrackedFlow};
 use crate::proxy::family::Family;
@@ -48,7 +49,8 @@ impl Written {
 
 impl ServiceTable {
     pub(super) fn new(rules: Ruleset, viewpoint: Viewpoint, addresses: Vec<IpAddr>) -> Self {
-        let (model, source_ranges) = (Model::default(), SourceRanges::new(rules.family));
+        let model = Model::default();
+        let source_ranges = SourceRanges::new(rules.family, rules.ranges_table());
         Self { rules, viewpoint, addresses, model, source_ranges, is_loaded: false, chains: BTreeSet::new() }
     }
 
@@ -67,9 +69,25 @@ impl ServiceTable {
         self.model.set_pod_ranges(local, all);
     }
 
+    /// Takes those of this family.
+    pub(super) fn set_lost_ranges(&mut self, lost: &[IpNet]) {
+        let own = lost.iter().copied().filter(|range| self.family().has(range.addr())).collect();
+        self.model.set_lost_ranges(&own);
+    }
+
     /// `zone` is this node's; the endpoints on `dead` nodes are avoided.
     pub(super) fn plan(&mut self, key: &ServiceKey, catalog: &Catalog, zone: Option<&str>, dead: &BTreeSet<String>) {
-        let (service, exposure, from) = (catalog.proxied_service(key), catalog.exposure(key), &self.viewpoint);
+        let service = catalog.proxied_service(key);
+        let exposure = catalog.exposure(key);
+        let from = &self.viewpoint;
+
+        if self.rules.others.proxy && exposure.is_none_or(|exposure| exposure.proxy != Proxy::Ours) {
+            // The other proxy enforces the ranges of load balancers, but knows none for node ports.
+            let exposure = exposure.map(|exposure| Exposure { load_balancer_ranges: None, ..exposure.clone() });
+            self.source_ranges.set(key, service.zip(exposure.as_ref()), &self.addresses);
+            return self.model.set_service(key, &Plan::default(), &Weights::default());
+        }
+
         let groups = catalog.proxied_groups(key);
         let hints = Hints::seen_from(catalog.hints_of(key), &from.node, zone);
         let mut wanted = match (service, liveness::living(groups.iter().copied(), dead)) {
@@ -124,19 +142,19 @@ impl ServiceTable {
 
     /// Whether another program has removed the rules, which the next write then restores.
     pub(super) async fn is_lost(&mut self) -> bool {
-        let ranges = &self.source_ranges;
-        let ranges_lost = !ranges.is_empty() && presence::is_lost(ranges.table(), "check").await;
+        let ranges_lost = !self.source_ranges.is_empty() && presence::is_lost(self.rules.ranges_table(), "check").await;
         let is_lost = ranges_lost || presence::is_lost(self.rules.table(), "services").await;
         self.is_loaded &= !is_lost;
         is_lost
     }
 
     /// Removes the tables of an earlier run, on a node that does not use this family.
-    pub(super) async fn remove_stale(&self, clock: &Clock) -> Result<(), NftError> {
+    pub(super) async fn remove_stale(&mut self, clock: &Clock) -> Result<(), NftError> {
+        self.is_loaded = false;
         if presence::has_chain(self.rules.table(), "services").await != Some(true) {
             return Ok(());
         }
-        nft::run(clock, &[self.rules.table(), self.source_ranges.table()].map(nft::removal).concat()).await
+        nft::run(clock, &[self.rules.table(), self.rules.ranges_table()].map(nft::removal).concat()).await
     }
 
     /// Lets clients of the `touched` Services leave endpoints that went away.

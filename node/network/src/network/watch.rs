@@ -57,5 +57,14 @@ impl Object {
 
 /// Lists and watches the collection at `path`.
 pub(crate) fn events(client: &Client, path: &str, env: &Env) -> Events<Object> {
-    outage::long_watch(Watch::at(client, path, env), env).retry(RETRY).events()
+    retried(Watch::at(client, path, env), env)
+}
+
+/// [`events`] of the objects that a label selector matches.
+pub(super) fn labelled_events(client: &Client, path: &str, labels: &str, env: &Env) -> Events<Object> {
+    retried(Watch::at(client, path, env).labels(labels), env)
+}
+
+fn retried(watch: Watch, env: &Env) -> Events<Object> {
+    outage::long_watch(watch, env).retry(RETRY).events()
 }

@@ -298,7 +298,8 @@ impl Key {
             | Key::Hairpin(..)
             | Key::ClusterAddress(..)
             | Key::Pods(..)
-            | Key::LocalPods(..) => None,
+            | Key::LocalPods(..)
+            | Key::LostPods(..) => None,
         }
     }
 }

@@ -8,6 +8,7 @@ use ipnet::Ipv4Net;
 use super::family::Family;
 use super::maps::{Chain, DROP_POOL, Key, Value};
 use super::shadow::Delta;
+use super::source_ranges;
 
 /// Everything of IPv4 lives in this table; tables of others are left alone.
 pub const TABLE: &str = "ip quorate";
@@ -16,6 +17,8 @@ pub(crate) const TABLE_IPV6: &str = "ip6 quorate";
 pub(crate) const MASQUERADE_BIT: u32 = 0x4000;
 /// Bit of the connection mark: the packet mark of this connection's first packet was used to choose its endpoint.
 const MARKED_BIT: u32 = 0x2000;
+/// Bit of the packet mark, at the default of `--iptables-masquerade-bit`.
+const KUBE_PROXY_MARK: u32 = 0x4000;
 /// Clients that session affinity remembers.
 pub(crate) const MAX_AFFINITY_ENTRIES: u32 = 65_535;
 /// Elements in one statement: nft parses long lists slowly and reports errors by statement.
@@ -51,6 +54,14 @@ pub(crate) struct Neighbours {
     pub(crate) proxy: bool,
 }
 
+/// Who loads the rules. Each has tables of its own, because both can run on one node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum Program {
+    #[default]
+    Agent,
+    Firewall,
+}
+
 /// How the existing table is treated by a full load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reload {
@@ -63,6 +74,7 @@ pub(crate) enum Reload {
 /// The table of one family.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Ruleset {
+    pub(crate) program: Program,
     pub(crate) family: Family,
     pub(crate) others: Neighbours,
     /// Packets to an address of this range that nobody translated go nowhere.
@@ -73,7 +85,17 @@ pub(crate) struct Ruleset {
 
 impl Ruleset {
     pub(crate) fn table(&self) -> &'static str {
-        self.family.pick(TABLE, TABLE_IPV6)
+        match self.program {
+            Program::Agent => self.family.pick(TABLE, TABLE_IPV6),
+            Program::Firewall => self.family.pick("ip quorate_exports", "ip6 quorate_exports"),
+        }
+    }
+
+    pub(crate) fn ranges_table(&self) -> &'static str {
+        match self.program {
+            Program::Agent => self.family.pick(source_ranges::TABLE, source_ranges::TABLE_IPV6),
+            Program::Firewall => self.family.pick("ip quorate_firewall", "ip6 quorate_firewall"),
+        }
     }
 
     /// The front of a packet: where it was sent to.
@@ -110,6 +132,7 @@ impl Ruleset {
             ("set", "cluster_addresses", format!("type {address};")),
             ("set", "pods", format!("type {address}; flags interval;")),
             ("set", "local_pods", format!("type {address}; flags interval;")),
+            ("set", "lost_pods", format!("type {address}; flags interval;")),
         ];
         // Names of packet fields only where there is no other way (`numgen`): nft 1.0.6 cannot take the ports of `typeof`
         // out of the kernel again, and then refuses every later transaction with rules.
@@ -159,6 +182,9 @@ impl Ruleset {
         chains.push(("untranslated", "", filter));
         chains.extend(self.guard_chains());
         chains.extend(self.hook_chains());
+        if self.others.proxy {
+            chains.extend(forward_chains());
+        }
         if let Some(dns) = self.own_dns.filter(|_| self.others.proxy) {
             // Another proxy would refuse new connections to a Service without endpoints; it ignores untracked packets.
             let [query, answer] = [("daddr", "dport"), ("saddr", "sport")]
@@ -240,7 +266,11 @@ impl Ruleset {
         }
         let postrouting = masqueraded.iter().map(|which| format!("{which} goto source_nat")).collect();
         // The filters stand behind the translation: what still carries a service address there belongs to nobody.
-        let filter = vec!["ct state new jump untranslated".to_owned()];
+        let filter = vec![
+            "ct state new jump untranslated".to_owned(),
+            // New connections still time out: to some clients, a refusal proves that the server has ended.
+            format!("{ip} daddr @lost_pods meta l4proto tcp ct state established reject with tcp reset"),
+        ];
         vec![
             ("port_blocks", "", (0..PORT_BLOCKS).map(port_block).collect()),
             ("source_nat", "", SOURCE_NAT.map(String::from).to_vec()),
@@ -338,6 +368,19 @@ impl Ruleset {
             }
         }
     }
+}
+
+/// Where `FORWARD` drops by default, kube-proxy accepts the packets that it has marked for masquerading. Ours carry its
+/// mark only through that chain, so that it does not translate them again.
+fn forward_chains() -> Chains {
+    let ours = format!("ct state new ct mark & {MASQUERADE_BIT:#x} != 0");
+    let mark = format!("{ours} meta mark set meta mark | {KUBE_PROXY_MARK:#x}");
+    let unmark = format!("{ours} meta mark set meta mark & {:#x}", !KUBE_PROXY_MARK);
+
+    vec![
+        ("forward_mark", "type filter hook forward priority -10;", vec![mark]),
+        ("forward_unmark", "type filter hook forward priority 20;", vec![unmark]),
+    ]
 }
 
 /// TCP connections to Services take their source ports from one block after another.

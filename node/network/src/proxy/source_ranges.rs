@@ -25,20 +25,17 @@ struct Restriction {
     admitted: Vec<IpNet>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SourceRanges {
     family: Family,
+    table: &'static str,
     services: BTreeMap<ServiceKey, Vec<Restriction>>,
     changed: bool,
 }
 
 impl SourceRanges {
-    pub(crate) fn new(family: Family) -> Self {
-        Self { family, ..Self::default() }
-    }
-
-    pub(crate) fn table(&self) -> &'static str {
-        self.family.pick(TABLE, TABLE_IPV6)
+    pub(crate) fn new(family: Family, table: &'static str) -> Self {
+        Self { family, table, services: BTreeMap::new(), changed: false }
     }
 
     /// `addresses` are this node's.
@@ -60,10 +57,7 @@ impl SourceRanges {
 
     /// Statements that bring the table to the current state, whatever was there.
     pub(crate) fn transaction(&self) -> String {
-        self.transaction_in(self.table())
-    }
-
-    pub(crate) fn transaction_in(&self, table: &str) -> String {
+        let table = self.table;
         if self.is_empty() {
             return nft::removal(table);
         }
