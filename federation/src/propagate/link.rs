@@ -487,11 +487,11 @@ impl Link {
         }
     }
 
-    /// Lets the copies leave that wait for the replacements of this decision.
-    pub(super) fn end_waits(&self, namespace: &str, decision: &str) {
+    /// Lets the chosen copies leave that wait for the replacements of this decision.
+    pub(super) fn end_waits(&self, namespace: &str, decision: &str, is_chosen: fn(&ObjectKey) -> bool) {
         let copies = &mut *self.copies.lock();
         let waiting = within(&copies.entries, namespace).filter_map(|(key, entry)| match &entry.want {
-            Want::Wait(step, successor) if **successor == *decision => Some((key.clone(), *step)),
+            Want::Wait(step, successor) if **successor == *decision && is_chosen(key) => Some((key.clone(), *step)),
             _ => None,
         });
         for (key, step) in waiting.collect::<Vec<_>>() {

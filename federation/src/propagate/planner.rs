@@ -112,6 +112,8 @@ struct Unit {
     disposal: Disposal,
     /// Since when old copies wait for their replacements.
     moving: Option<Instant>,
+    /// Since when the replacements are ready, while the old copies wait for the traffic of exports to leave them.
+    handover: Option<Instant>,
     report: Report,
 }
 

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Inputs, Planner, Unit};
 use crate::members::Reach;
 use crate::placement::policy::PolicyName;
 use crate::propagate::decisions::moving::{self, Site, Verdict};
-use crate::propagate::inputs::kinds::ObjectKey;
+use crate::propagate::inputs::kinds::{self, ObjectKey};
 use crate::propagate::link::SCALE_DOWN_LAG;
+
+/// For an export's change to reach the other clusters' probes and proxies, which do not report to the hub.
+const ROUTING_LAG: Duration = Duration::from_secs(5);
 
 impl Inputs {
     /// The objects whose policy has no usable decision because of a mistake, each with that policy.
@@ -80,9 +84,23 @@ impl Planner {
         }
 
         let now = self.inputs.now();
+        let has_exports = !self.inputs.store.templates_of(namespace, kinds::EXPORT).is_empty();
         let Some(unit) = self.inputs.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
             return String::new();
         };
+        let writable = || self.inputs.peers.values().filter(|peer| peer.is_writable());
+
+        // The new endpoints get traffic before the old pods end, and those lose it before their node ports close.
+        unit.handover = (verdict == Verdict::Done && has_exports).then(|| unit.handover.unwrap_or(now));
+        if let Some(since) = unit.handover.filter(|since| now < *since + 2 * ROUTING_LAG) {
+            let is_unrouted = |key: &ObjectKey| !matches!(&*key.kind, kinds::EXPORT | kinds::SERVICE);
+            for peer in writable().filter(|_| now >= since + ROUTING_LAG) {
+                peer.link.end_waits(namespace, &unit.name, is_unrouted);
+            }
+            unit.moving.get_or_insert(now);
+            return "the other clusters to route to the new copies".to_owned();
+        }
+
         let needs_decision = match verdict {
             Verdict::Idle => false,
             Verdict::Held => unit.moving.replace(now).is_none(),
@@ -97,8 +115,9 @@ impl Planner {
             }
             Verdict::Done => {
                 unit.moving = None;
-                for peer in self.inputs.peers.values().filter(|peer| peer.is_writable()) {
-                    peer.link.end_waits(namespace, &unit.name);
+                unit.handover = None;
+                for peer in writable() {
+                    peer.link.end_waits(namespace, &unit.name, |_| true);
                 }
                 true
             }
@@ -154,7 +173,8 @@ impl Planner {
             for (name, unit) in units {
                 let Some(since) = unit.moving else { continue };
                 let timeout = self.inputs.policies.safeguards.get(name).and_then(|it| it.move_timeout);
-                if timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0) {
+                let is_overdue = timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0);
+                if is_overdue || unit.handover.is_some() {
                     self.dirty.reports.insert(Arc::clone(namespace));
                 }
             }

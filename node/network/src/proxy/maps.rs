@@ -59,8 +59,6 @@ pub(crate) enum Key {
     Pods(IpNet),
     /// Pods of this node.
     LocalPods(IpNet),
-    /// Pods of a lost node: connections to them are reset.
-    LostPods(IpNet),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +116,6 @@ impl Key {
             Self::ClusterAddress(..) => "cluster_addresses",
             Self::Pods(..) => "pods",
             Self::LocalPods(..) => "local_pods",
-            Self::LostPods(..) => "lost_pods",
         }
     }
 
@@ -142,8 +139,7 @@ impl Key {
             | Self::Hairpin(..)
             | Self::ClusterAddress(..)
             | Self::Pods(..)
-            | Self::LocalPods(..)
-            | Self::LostPods(..) => return None,
+            | Self::LocalPods(..) => return None,
         };
         (*protocol == Protocol::Udp).then_some((address, *port))
     }
@@ -166,7 +162,7 @@ impl fmt::Display for Key {
             Self::Address(id) | Self::Sticky(id) => write!(f, "{:#x}", id.0),
             Self::Hairpin(address) => write!(f, "{address} . {address}"),
             Self::ClusterAddress(address) => write!(f, "{address}"),
-            Self::Pods(net) | Self::LocalPods(net) | Self::LostPods(net) => write!(f, "{net}"),
+            Self::Pods(net) | Self::LocalPods(net) => write!(f, "{net}"),
         }
     }
 }

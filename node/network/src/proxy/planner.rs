@@ -298,8 +298,7 @@ impl Key {
             | Key::Hairpin(..)
             | Key::ClusterAddress(..)
             | Key::Pods(..)
-            | Key::LocalPods(..)
-            | Key::LostPods(..) => None,
+            | Key::LocalPods(..) => None,
         }
     }
 }

@@ -18,7 +18,6 @@ use crate::catalog::ServiceKey;
 pub(crate) enum Owner {
     /// The node itself: pod address ranges.
     Node,
-    LostNodes,
     Service(ServiceKey),
     /// The host ports of a sandbox.
     Sandbox(String),
@@ -90,12 +89,13 @@ impl Model {
     /// Set the address ranges of pods: of this node, and of all nodes.
     pub(crate) fn set_pod_ranges(&mut self, local: Option<IpNet>, all: &BTreeSet<IpNet>) {
         let all: BTreeSet<IpNet> = all.iter().copied().chain(local).collect();
-        let keys = outermost(&all).map(Key::Pods).chain(local.map(Key::LocalPods));
-        self.set(&Owner::Node, keys.map(|key| (key, Value::Present)).collect());
-    }
-
-    pub(crate) fn set_lost_ranges(&mut self, lost: &BTreeSet<IpNet>) {
-        self.set(&Owner::LostNodes, outermost(lost).map(|net| (Key::LostPods(net), Value::Present)).collect());
+        // Ranges of a set must not overlap.
+        let outermost = all
+            .iter()
+            .filter(|net| !all.iter().any(|other| other != *net && other.contains(*net)))
+            .map(|net| Key::Pods(*net));
+        let elements = outermost.chain(local.map(Key::LocalPods)).map(|key| (key, Value::Present)).collect();
+        self.set(&Owner::Node, elements);
     }
 
     /// Publish the ports of a sandbox; none removes them.
@@ -361,11 +361,6 @@ impl Ids<(PoolName, Backend)> {
 /// 32-bit FNV-1a.
 fn fnv1a(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
-}
-
-/// Ranges of a set must not overlap.
-fn outermost(ranges: &BTreeSet<IpNet>) -> impl Iterator<Item = IpNet> {
-    ranges.iter().copied().filter(|net| !ranges.iter().any(|other| other != net && other.contains(net)))
 }
 
 #[cfg(test)]

@@ -373,3 +373,29 @@ async fn an_autoscaled_copy_stays_at_zero_unless_the_hub_has_set_that() {
         assert_eq!(lab.copies("deployments", "web"), [Some(expected), None]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_exported_application_loses_its_old_pods_and_then_its_old_export_once_the_importers_can_have_followed() {
+    let mut lab = Lab::new();
+    let spec = json!({
+        "group": "multicluster.x-k8s.io", "scope": "Namespaced",
+        "names": {"kind": "ServiceExport", "plural": "serviceexports"},
+        "versions": [{"name": "v1beta1", "served": true, "storage": true}],
+    });
+    let definition = json!({"spec": spec, "status": {"conditions": [{"type": "Established", "status": "True"}]}});
+    lab.hub.patch("customresourcedefinitions", "", "serviceexports.multicluster.x-k8s.io", &definition);
+    let export = json!({"apiVersion": "multicluster.x-k8s.io/v1beta1", "kind": "ServiceExport"});
+    lab.hub.patch("serviceexports", "shop", "web", &export);
+    create(&lab.hub, "Service", "web", json!({}));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 3}));
+    lab.place("shop", only("eu")).await;
+    make_ready(&lab.eu, "deployments", "web");
+    lab.place("shop", only("us")).await;
+
+    make_ready(&lab.us, "deployments", "web");
+    for (seconds, left) in [(4, [true; 3]), (5, [false, true, true]), (5, [false; 3])] {
+        lab.pass(std::time::Duration::from_secs(seconds)).await;
+        let is_left = |plural| lab.eu.get(plural, "shop", "web").is_some();
+        assert_eq!(["deployments", "services", "serviceexports"].map(is_left), left);
+    }
+}
