@@ -144,10 +144,15 @@ impl Certificates {
         }
         self.note_use(&read, second);
         let mut remembered = self.remembered.write();
-        if remembered.len() >= MAX_REMEMBERED {
-            remembered.clear();
+        let key: Box<[u8]> = certificate.as_ref().into();
+        // The neighbour makes room. Serial numbers are random, so that is any.
+        if remembered.len() >= MAX_REMEMBERED
+            && let Some((neighbour, _)) = remembered.range(key.clone()..).chain(remembered.iter()).next()
+        {
+            let neighbour = neighbour.clone();
+            remembered.remove(&neighbour);
         }
-        remembered.insert(certificate.as_ref().into(), read.clone());
+        remembered.insert(key, read.clone());
         Ok(read)
     }
 }

@@ -10,11 +10,16 @@ use quorate_env::clock::Instant;
 
 /// More than one period of renewals and less than two: a node that has renewed elsewhere would fail its batch.
 const LIFETIME: Duration = Duration::from_secs(15);
-/// All are forgotten beyond this, which also removes those of deleted nodes.
-const REMEMBERED_MAX: usize = 1 << 18;
 
 #[derive(Debug, Default)]
-pub(crate) struct Memory(Mutex<BTreeMap<Box<str>, Option<Last>>>);
+pub(crate) struct Memory(Mutex<Leases>);
+
+#[derive(Debug, Default)]
+struct Leases {
+    all: BTreeMap<Box<str>, Option<Last>>,
+    /// When the expired ones, such as those of deleted nodes, were last removed.
+    swept: Option<Instant>,
+}
 
 #[derive(Debug)]
 struct Last {
@@ -27,17 +32,21 @@ struct Last {
 impl Memory {
     /// What the same request has stored last. It is forgotten until [`Self::put`].
     pub(crate) fn take(&self, lease: &str, request: &str, now: Instant) -> Option<Stored> {
-        let last = self.0.lock().get_mut(lease)?.take()?;
+        let last = self.0.lock().all.get_mut(lease)?.take()?;
         (*last.request == *request && now < last.at + LIFETIME).then_some(last.stored)
     }
 
     pub(crate) fn put(&self, lease: &str, request: &str, stored: Stored, at: Instant) {
-        let (mut all, last) = (self.0.lock(), Some(Last { request: request.into(), stored, at }));
+        let last = Some(Last { request: request.into(), stored, at });
+        let Leases { all, swept } = &mut *self.0.lock();
         if let Some(slot) = all.get_mut(lease) {
             *slot = last;
             return;
-        } else if all.len() >= REMEMBERED_MAX {
-            all.clear();
+        }
+
+        if swept.is_none_or(|swept| at >= swept + LIFETIME) {
+            all.retain(|_, last| last.as_ref().is_some_and(|last| at < last.at + LIFETIME));
+            *swept = Some(at);
         }
         all.insert(lease.into(), last);
     }
