@@ -22,7 +22,7 @@ metadata: {namespace: kube-system, name: quorate-federation-firewall}
 spec:
   selector: {matchLabels: {app.kubernetes.io/name: quorate-federation-firewall}}
   template:
-    metadata: {labels: {app.kubernetes.io/name: quorate-federation-firewall}}
+    metadata: {labels: {app.kubernetes.io/name: quorate-federation-firewall, federation.quorate.io/serves-node-ports: "true"}}
     spec:
       serviceAccountName: quorate-federation-firewall
       priorityClassName: system-node-critical
@@ -34,7 +34,7 @@ spec:
       - name: firewall
         image: localhost/quorate:latest
         imagePullPolicy: IfNotPresent
-        args: [federation, firewall]
+        args: [federation, firewall, "--node-name=$(NODE_NAME)"]
         env: [{name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
         resources: {requests: {cpu: 10m, memory: 32Mi}}
         securityContext:

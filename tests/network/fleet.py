@@ -133,7 +133,7 @@ def prepare_exports(cluster: str, machines: list[Server], outside: Host) -> None
         # As on a new or rebooted node, kube-proxy runs and the firewall has written nothing.
         kubectl("--namespace=", "delete", "-f", FIREWALL, "--cascade=foreground")
         for machine in machines:
-            machine.run("nft delete table ip quorate_exports; nft delete table ip quorate_firewall")
+            machine.run("nft delete table ip quorate_firewall; nft delete table ip quorate_firewall_sources")
         assert not any(is_served(host, machine) for host in (outside, ours) for machine in machines)
         await_reason(f"the export in {cluster}", "serviceexport/web", "Ready", "NoFirewall")
 

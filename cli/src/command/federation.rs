@@ -57,7 +57,7 @@ pub(crate) enum Federation {
     // Services.
     /// Make a Service reachable from every cluster, as NAME.NAMESPACE.svc.clusterset.local.
     Export(export::Export),
-    /// On a node of an upstream member cluster: admit only the other clusters' nodes to the node ports of exports.
+    /// On a node of an upstream member cluster: serve the node ports of exports, to the other clusters' nodes alone.
     Firewall(firewall::Firewall),
     /// Beside a member cluster: answer DNS queries for the hosts of exports, with the load balancers that pass probes.
     Dns(dns::Dns),

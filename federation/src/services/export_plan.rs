@@ -247,7 +247,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
     let name = gateway_name(&observed.key.1);
     let existing = named(observed.services, &name);
     // Importers would send to new ports that no node serves. Existing ones outlast a restart of the firewall.
-    let is_served = existing.is_some() || ready_nodes(observed).any(|(node, agent)| serves(observed, node, agent));
+    let is_served = existing.is_some() || serving(observed).any(|(_, serves)| serves);
     let service = named(observed.services, &observed.key.1).filter(|_| is_served && !record.admitted.is_empty());
     let (Some(owner), Some(offer), Some(service)) = (observed.export, offer, service) else {
         changes.remove(&SERVICES, existing);
@@ -270,7 +270,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
     let ranges: BTreeSet<&str> = record.admitted.values().flatten().map(String::as_str).collect();
     let mut metadata = owned_metadata(&name, owner);
     metadata["annotations"][NODE_PORT_RANGES_ANNOTATION] = json!(Vec::from_iter(ranges).join(","));
-    if is_reserved(observed, existing) {
+    if is_reserved(observed) {
         metadata["labels"][PROXY_NAME_LABEL] = json!(PROXY_NAME);
     }
     let gateway = json!({
@@ -340,9 +340,9 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
         let message =
             format!("No ready node has an {family:?} address that other clusters could reach. Check the nodes.");
         not_ready("NoNodeAddress", &message)
-    } else if let Some((node, _)) = ready_nodes(observed).find(|(node, agent)| !serves(observed, node, *agent)) {
+    } else if let Some((node, _)) = serving(observed).find(|(_, serves)| !serves) {
         let message = format!(
-            "Node {node} runs no firewall, so its node ports are closed. Apply \
+            "Node {node} runs no firewall, which must serve its node ports. Apply \
              docs/manifests/federation-firewall.yaml, or if something else restricts them, annotate the Cluster \
              {OPEN_NODE_PORTS_ANNOTATION}=true."
         );
@@ -358,17 +358,21 @@ fn ready_nodes<'a>(observed: &Observed<'a>) -> impl Iterator<Item = (&'a str, Ag
     observed.site.nodes.iter().flat_map(|nodes| &nodes.agents).map(|(node, agent)| (node.as_str(), *agent))
 }
 
-fn serves(observed: &Observed<'_>, node: &str, agent: Agent) -> bool {
-    observed.site.settings.opens_node_ports || observed.firewalls.serves(node, agent)
+/// Whether kube-proxy is to ignore the gateway. In a cluster without kubelets that waits for the upgrade of its agents.
+fn is_reserved(observed: &Observed<'_>) -> bool {
+    let gateway = named(observed.services, &gateway_name(&observed.key.1));
+    let was_reserved = gateway.is_some_and(|gateway| label(gateway, PROXY_NAME_LABEL) == Some(PROXY_NAME));
+    let has = |wanted| ready_nodes(observed).any(|(_, agent)| agent == wanted);
+
+    !observed.site.settings.opens_node_ports && (was_reserved || has(Agent::Kubelet) || !has(Agent::EarlierQuorate))
 }
 
-/// Whether kube-proxy is to ignore the gateway. That waits for the upgrade of the cluster's agents, and is not undone
-/// for an old one that joins later.
-fn is_reserved(observed: &Observed<'_>, existing: Option<&Value>) -> bool {
-    let was_reserved = existing.is_some_and(|gateway| label(gateway, PROXY_NAME_LABEL) == Some(PROXY_NAME));
-    let is_upgraded = ready_nodes(observed).all(|(_, agent)| agent != Agent::EarlierQuorate);
+/// Each ready node, and whether it serves the gateway's ports.
+fn serving<'a>(observed: &Observed<'a>) -> impl Iterator<Item = (&'a str, bool)> {
+    let is_reserved = is_reserved(observed);
+    let firewalls = observed.firewalls;
 
-    !observed.site.settings.opens_node_ports && (was_reserved || is_upgraded)
+    ready_nodes(observed).map(move |(node, agent)| (node, !is_reserved || firewalls.serves(node, agent)))
 }
 
 /// A sentence about the importers that cannot apply the offer's weights, if there are any.

@@ -14,9 +14,9 @@ use crate::cluster::is_quorate;
 use crate::object;
 
 pub(super) const PODS: Resource = Resource::new("v1", "pods", "Pod");
-/// As in the firewall's manifest.
 pub(super) const NAMESPACE: &str = "kube-system";
-pub(super) const SELECTOR: &str = "app.kubernetes.io/name=quorate-federation-firewall";
+/// As in the firewall's manifest. That of 0.3.0, which only filtered, lacks the label.
+pub(super) const SELECTOR: &str = "federation.quorate.io/serves-node-ports=true";
 
 /// The program that runs a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +54,8 @@ impl Firewalls {
         Self(pods.iter().filter_map(|node| Some(node.as_str()?.to_owned())).collect())
     }
 
+    /// Whether the node would serve a reserved Service.
     pub(super) fn serves(&self, node: &str, agent: Agent) -> bool {
-        agent != Agent::Kubelet || self.0.contains(node)
+        agent == Agent::Quorate || self.0.contains(node)
     }
 }

@@ -37,6 +37,7 @@ struct Member {
     has_ipv4: bool,
     /// Its `kubeletVersion`, and whether it publishes its addresses.
     agent: (&'static str, bool),
+    has_spare_kubelet: bool,
     firewalls: Vec<Arc<Value>>,
     /// The labels of its gateway Service, if it has one.
     gateway: Option<Value>,
@@ -86,13 +87,16 @@ impl Member {
                 "conditions": [{ "type": "Ready", "status": "True" }],
             },
         }));
-        let spare = project(json!({
+        let mut spare = project(json!({
             "metadata": { "name": "b" },
             "status": {
                 "addresses": [{ "type": "InternalIP", "address": format!("192.0.2.1{}", self.number) }],
                 "conditions": [{ "type": "Ready", "status": "True" }],
             },
         }));
+        if self.has_spare_kubelet {
+            spare["agent"] = json!("Kubelet");
+        }
         let nodes = [Arc::new(node), Arc::new(spare)];
         let offer = |export| offer::offer(export, &self.services(), &self.slices()).unwrap().unwrap();
         let offers = self.export.iter().map(|export| (key(), offer(export)));
@@ -122,6 +126,7 @@ impl World {
             has_spare_node: false,
             has_ipv4: true,
             agent: QUORATE,
+            has_spare_kubelet: false,
             firewalls: Vec::new(),
             gateway: Some(json!({})),
         };
@@ -692,4 +697,17 @@ fn kube_proxy_serves_a_node_port_only_by_consent_or_until_the_agents_are_upgrade
         let proxy = &gateway["metadata"]["labels"]["service.kubernetes.io/service-proxy-name"];
         assert_eq!(proxy == "quorate", is_reserved, "{agent:?} {consents}");
     }
+}
+
+#[test]
+fn one_kubelet_among_earlier_agents_reserves_the_node_ports() {
+    let mut world = World::new();
+    let ohio = world.at("ohio");
+    ohio.agent = ("v1.37.0+quorate.0.3.0", false);
+    ohio.has_spare_node = true;
+    ohio.has_spare_kubelet = true;
+
+    let gateway = world.hub_writes("ohio", None).0.remove(0);
+    assert_eq!(gateway["metadata"]["labels"]["service.kubernetes.io/service-proxy-name"], "quorate");
+    assert_eq!(world.reasons("ohio")[1], "NoFirewall");
 }

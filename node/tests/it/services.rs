@@ -367,6 +367,7 @@ fn connections_to_a_node_s_pods_are_reset_once_it_is_both_silent_and_not_ready()
     connection.write_all(b"?").unwrap();
     connection.set_read_timeout(Some(PATIENCE)).unwrap();
     assert_eq!(connection.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert!(near.nft("list set ip quorate lost_pods").contains("expires"), "it would outlive the agent");
 
     report("True");
     eventually("the control plane still hears it", || (!is_lost()).then_some(()).ok_or("not yet"));

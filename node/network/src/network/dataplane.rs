@@ -40,7 +40,7 @@ use crate::proxy::health::HealthChecks;
 use crate::proxy::nft;
 use crate::proxy::planner::{PublishedPort, Viewpoint};
 use crate::proxy::progress::Progress;
-use crate::proxy::ruleset::{Neighbours, Program, Ruleset};
+use crate::proxy::ruleset::{LOST_LIFETIME, Neighbours, Program, Ruleset};
 use crate::proxy::timing::Timing;
 
 /// How long changes are collected before they are written.
@@ -170,6 +170,7 @@ pub(crate) fn spawn(
         check_at: env.clock.now() + CHECK_EVERY,
         nodes: Nodes::default(),
         blocked: BTreeSet::new(),
+        lost_pods: (Vec::new(), env.clock.now()),
         loaded: false,
         missing: Source::ALL.into_iter().collect(),
         dirty: BTreeSet::new(),
@@ -228,6 +229,8 @@ struct Owner {
     nodes: Nodes,
     /// The other nodes that report that they forward nothing to their pods.
     blocked: BTreeSet<String>,
+    /// The ranges to which connections are reset, and when they were written.
+    lost_pods: (Vec<IpNet>, Instant),
     /// The last write has succeeded.
     loaded: bool,
     /// Watches that have not delivered their first list.
@@ -363,7 +366,6 @@ impl Owner {
         }
         let dirty = std::mem::take(&mut self.dirty);
         self.plan_services(&dirty);
-        self.plan_lost_pods();
         let written = match self.write().await {
             Ok(written) => written,
             Err(error) => {
@@ -386,6 +388,7 @@ impl Owner {
             self.timing.written(began, &self.clock);
         }
         self.serve_health_checks(&dirty);
+        self.write_lost_pods().await;
         self.routes_dirty |= written.get(1).is_some_and(Written::changes_cluster_ips);
         if std::mem::take(&mut self.routes_dirty) || dirty.contains(&api_service()) {
             self.write_routes().await;
@@ -417,15 +420,24 @@ impl Owner {
 
     /// A node is lost when both this node's probes and the control plane say so. Otherwise a client with an open
     /// connection to one of its pods would retransmit for a quarter of an hour.
-    fn plan_lost_pods(&mut self) {
-        let dead = self.liveness.dead.borrow();
+    async fn write_lost_pods(&mut self) {
+        let dead = self.liveness.dead.borrow().clone();
         let lost = dead.iter().filter_map(|name| self.nodes.entry(name)).filter(|entry| !entry.node.ready);
         let ranges = lost.flat_map(|entry| [entry.node.pods.map(IpNet::V4), entry.ipv6_pods.map(IpNet::V6)]);
         let ranges: Vec<IpNet> = ranges.flatten().collect();
 
-        for table in &mut self.tables[..self.families] {
-            table.set_lost_ranges(&ranges);
+        let now = self.clock.now();
+        let (written, at) = &self.lost_pods;
+        if ranges == *written && (ranges.is_empty() || now < *at + LOST_LIFETIME / 2) {
+            return;
         }
+
+        for table in &self.tables[..self.families] {
+            if let Err(error) = table.write_lost_pods(&ranges, &self.clock).await {
+                return tracing::warn!(%error, "cannot update which nodes' connections are reset");
+            }
+        }
+        self.lost_pods = (ranges, now);
     }
 
     /// Only once the rules are in force: a load balancer sends traffic as soon as a check succeeds.
@@ -491,6 +503,7 @@ impl Owner {
                 self.dirty.extend(self.setup.catalog.read().services().map(|service| service.key.clone()));
                 self.flush().await;
             }
+            self.write_lost_pods().await;
             self.paths.converge().await;
         }
         self.publish_targets();
@@ -512,7 +525,9 @@ impl Owner {
             for endpoint in catalog.groups_of(&service.key).flat_map(|group| &group.endpoints) {
                 if let Some(node) = endpoint.node.as_deref().filter(|node| *node != own) {
                     let pod = PeerPod { may_be_isolated, address: endpoint.address };
-                    endpoints.entry(node).or_default().extend(endpoint.ready.then_some(pod));
+                    // A hung agent makes its endpoints unready, but an answer from one still shows that they run.
+                    let may_answer = endpoint.ready || self.nodes.get(node).is_some_and(|node| !node.ready);
+                    endpoints.entry(node).or_default().extend(may_answer.then_some(pod));
                 }
             }
         }
@@ -533,7 +548,7 @@ impl Owner {
         self.liveness.targets.send_replace(targets);
     }
 
-    /// How to probe a node with these ready endpoints. The path to its pods counts once this node has written its routes.
+    /// How to probe a node with these endpoints. The path to its pods counts once this node has written its routes.
     fn peer(&self, name: &str, endpoints: &BTreeSet<PeerPod>) -> Option<Peer> {
         let entry = self.nodes.entry(name)?;
         let family = self.setup.underlay;

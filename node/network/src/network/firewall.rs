@@ -1,7 +1,7 @@
 //! Serves the node ports of exports, to the clients that they admit, on a node that has no Quorate agent.
 //!
 //! kube-proxy ignores these Services, so a port is closed until one transaction brings both its endpoints and its source
-//! ranges. The tables outlive the process, so that a restart drops nothing, and are deleted with the last Service.
+//! ranges. The tables outlive the process, so that a restart drops nothing, and are deleted with the last export.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +72,10 @@ impl Firewall {
                 table.plan(key, &self.catalog, None, &BTreeSet::new());
             }
 
-            let mut addresses = self.catalog.services().flat_map(|service| &service.cluster_ips);
+            // The selector also matches the Services of imports.
+            let has_ranges = |key| self.catalog.exposure(key).is_some_and(|it| it.node_port_ranges.is_some());
+            let exports = self.catalog.services().filter(|service| has_ranges(&service.key));
+            let mut addresses = exports.flat_map(|service| &service.cluster_ips);
             if !addresses.any(|address| table.family().has(*address)) {
                 table.remove_stale(&self.clock).await?;
                 continue;

@@ -70,9 +70,8 @@ impl ServiceTable {
     }
 
     /// Takes those of this family.
-    pub(super) fn set_lost_ranges(&mut self, lost: &[IpNet]) {
-        let own = lost.iter().copied().filter(|range| self.family().has(range.addr())).collect();
-        self.model.set_lost_ranges(&own);
+    pub(super) async fn write_lost_pods(&self, ranges: &[IpNet], clock: &Clock) -> Result<(), NftError> {
+        nft::run(clock, &self.rules.lost_pods(ranges)).await
     }
 
     /// `zone` is this node's; the endpoints on `dead` nodes are avoided.

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 
 use super::family::Family;
 use super::maps::{Chain, DROP_POOL, Key, Value};
@@ -19,6 +20,7 @@ pub(crate) const MASQUERADE_BIT: u32 = 0x4000;
 const MARKED_BIT: u32 = 0x2000;
 /// Bit of the packet mark, at the default of `--iptables-masquerade-bit`.
 const KUBE_PROXY_MARK: u32 = 0x4000;
+pub(crate) const LOST_LIFETIME: Duration = Duration::from_secs(15);
 /// Clients that session affinity remembers.
 pub(crate) const MAX_AFFINITY_ENTRIES: u32 = 65_535;
 /// Elements in one statement: nft parses long lists slowly and reports errors by statement.
@@ -87,14 +89,14 @@ impl Ruleset {
     pub(crate) fn table(&self) -> &'static str {
         match self.program {
             Program::Agent => self.family.pick(TABLE, TABLE_IPV6),
-            Program::Firewall => self.family.pick("ip quorate_exports", "ip6 quorate_exports"),
+            Program::Firewall => self.family.pick("ip quorate_firewall", "ip6 quorate_firewall"),
         }
     }
 
     pub(crate) fn ranges_table(&self) -> &'static str {
         match self.program {
             Program::Agent => self.family.pick(source_ranges::TABLE, source_ranges::TABLE_IPV6),
-            Program::Firewall => self.family.pick("ip quorate_firewall", "ip6 quorate_firewall"),
+            Program::Firewall => self.family.pick("ip quorate_firewall_sources", "ip6 quorate_firewall_sources"),
         }
     }
 
@@ -132,7 +134,7 @@ impl Ruleset {
             ("set", "cluster_addresses", format!("type {address};")),
             ("set", "pods", format!("type {address}; flags interval;")),
             ("set", "local_pods", format!("type {address}; flags interval;")),
-            ("set", "lost_pods", format!("type {address}; flags interval;")),
+            ("set", "lost_pods", format!("type {address}; flags interval,timeout;")),
         ];
         // Names of packet fields only where there is no other way (`numgen`): nft 1.0.6 cannot take the ports of `typeof`
         // out of the kernel again, and then refuses every later transaction with rules.
@@ -271,11 +273,16 @@ impl Ruleset {
             // New connections still time out: to some clients, a refusal proves that the server has ended.
             format!("{ip} daddr @lost_pods meta l4proto tcp ct state established reject with tcp reset"),
         ];
+        // An agent on the same node comes first: it knows which endpoints are on dead nodes.
+        let [nat_prerouting, nat_output] = match self.program {
+            Program::Agent => ["type nat hook prerouting priority -100;", "type nat hook output priority -100;"],
+            Program::Firewall => ["type nat hook prerouting priority -99;", "type nat hook output priority -99;"],
+        };
         vec![
             ("port_blocks", "", (0..PORT_BLOCKS).map(port_block).collect()),
             ("source_nat", "", SOURCE_NAT.map(String::from).to_vec()),
-            ("nat_prerouting", "type nat hook prerouting priority -100;", vec!["jump services".into()]),
-            ("nat_output", "type nat hook output priority -100;", output),
+            ("nat_prerouting", nat_prerouting, vec!["jump services".into()]),
+            ("nat_output", nat_output, output),
             ("nat_postrouting", "type nat hook postrouting priority 100;", postrouting),
             ("filter_prerouting", "type filter hook prerouting priority -90;", filter.clone()),
             ("filter_output", "type filter hook output priority -90;", filter),
@@ -303,6 +310,20 @@ impl Ruleset {
                 ]
             }
         }
+    }
+
+    /// A transaction that replaces the ranges of lost nodes' pods. They expire, since a node can return while no agent runs here.
+    pub(crate) fn lost_pods(&self, ranges: &[IpNet]) -> String {
+        let table = self.table();
+        let mut text = format!("flush set {table} lost_pods\n");
+
+        for range in IpNet::aggregate(&ranges.to_vec()).iter().filter(|range| self.family.has(range.addr())) {
+            line(
+                &mut text,
+                &format!("add element {table} lost_pods {{ {range} timeout {}s }}", LOST_LIFETIME.as_secs()),
+            );
+        }
+        text
     }
 
     /// A transaction that brings the table to exactly `content`, whatever was there.
