@@ -66,6 +66,10 @@ scenarios-operators: root build
 federation-long: root build
 	$(TEST_OPTIMISED) --test federation -- --include-ignored --long $(FILTER)
 
+random-administrator: root programs
+	$(TEST) --test federation --no-run
+	python3 -B tests/administrator/administrator.py $(TARGET)/administrator env $(TEST) --test federation -- --include-ignored --alone
+
 fuzz: setup
 	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
 
