@@ -216,6 +216,8 @@ pub(super) struct Entry {
     pub failures: u32,
     pub written: Option<Instant>,
     pub retry_at: Option<Instant>,
+    /// A limit stays until then, for the workloads that have left before it.
+    pub outlasts_until: Option<Instant>,
 }
 
 impl Entry {

@@ -245,6 +245,8 @@ impl Inputs {
             let demands: Vec<_> = loads.iter().map(|load| load.demand(name)).collect();
             for ((part, load), limit) in parts.iter_mut().zip(&loads).zip(divide(units(&hard, name), &demands)) {
                 let limit = limit.saturating_add(if load.is_lost { 0 } else { units(&load.leaving, name) });
+                // Any workload could take the room of leaving pods, as when a move is reversed.
+                let limit = limit.min(units(&hard, name));
                 let new = if is_cpu(name) { Quantity::from_milli } else { Quantity::new };
                 part.set(name, new(limit, total.format()));
             }

@@ -325,3 +325,50 @@ async fn a_new_aggregated_role_waits_for_its_parts_if_its_binding_came_first() {
     lab.pass(LONG).await;
     assert_eq!(aggregated(&lab), rule);
 }
+
+/// In `eu`, `web` fills a quota of 4 pods.
+async fn filled_quota(spec: Value) -> Lab {
+    let mut lab = Lab::new();
+    create(&lab.hub, "ResourceQuota", "pods", json!({"hard": {"pods": "4"}}));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 4}));
+    lab.place("shop", spec).await;
+
+    let status = json!({"hard": {"pods": "4"}, "used": {"pods": "4"}});
+    lab.eu.patch("resourcequotas", "shop", "pods", &json!({ "status": status }));
+    lab.pass(LONG).await;
+    lab.eu.patch("deployments", "shop", "web", &json!({"status": {"replicas": 4}}));
+    lab.settle().await;
+    lab
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_part_of_a_quota_is_larger_than_the_whole() {
+    let divided = |cluster| with(with(only(cluster), "strategy", json!("Divide")), "quota", json!("Hub"));
+    let mut lab = filled_quota(divided("eu")).await;
+
+    lab.place("shop", divided("us")).await;
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 20}));
+    lab.settle().await;
+    lab.place("shop", divided("eu")).await;
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 1}));
+    lab.settle().await;
+
+    let quotas = lab.eu.history().into_iter().filter(|(plural, _)| plural == "resourcequotas");
+    let parts = quotas.filter_map(|(_, quota)| quota["spec"]["hard"]["pods"].as_str()?.parse::<u32>().ok());
+    assert_eq!(parts.max(), Some(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quota_outlasts_the_workloads_of_a_namespace_that_is_being_deleted() {
+    let mut lab = filled_quota(only("eu")).await;
+    let has_quota = |lab: &Lab| lab.eu.get("resourcequotas", "shop", "pods").is_some();
+    // The member's own claim keeps its Namespace.
+    create(&lab.eu, "PersistentVolumeClaim", "own", json!({}));
+
+    lab.hub.patch("namespaces", "", "shop", &json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
+    lab.pass(std::time::Duration::from_secs(2)).await;
+    assert_eq!((lab.copies("deployments", "web")[0], has_quota(&lab)), (None, true));
+
+    lab.pass(LONG).await;
+    assert!(!has_quota(&lab));
+}

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Done, Task, guard, held, paused, refusal};
+use super::{Done, Task, guard, held, order, paused, refusal};
 use crate::client::{Error, Request, items, text};
 use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::deletion::{Options, Propagation};
@@ -35,6 +35,9 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
     }
     if link.is_held(Some(copy), &copy.template_uid).await? {
         return Ok(held(State::DeletionPending));
+    }
+    if step != Step::Release && order::outlasts_workloads(link, task) {
+        return Ok(Done::Unsettled(State::DeletionPending, "deleted after the workloads that it limits".to_owned()));
     }
     match step {
         // Its successor starts once it is gone, and so its pods must go first.

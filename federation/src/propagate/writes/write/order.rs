@@ -1,6 +1,7 @@
 //! Holds back a write until the member has what must come before it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Task;
 use crate::client::{Error, Resource, items};
@@ -9,10 +10,12 @@ use crate::propagate::decisions::rbac;
 use crate::propagate::decisions::render::Target;
 use crate::propagate::inputs::kinds::{self, ObjectKey, of_kind, within};
 use crate::propagate::inputs::webhook;
-use crate::propagate::link::{Copies, Entry, Link, Listing};
+use crate::propagate::link::{Copies, Entry, Link, Listing, Step, Want};
 use crate::propagate::status::report::State;
 
 const ACCOUNTS: Resource = Resource::new("v1", "serviceaccounts", "ServiceAccount");
+/// For a member's garbage collector to delete the ReplicaSets of a deleted Deployment, which still create pods.
+const COLLECTION_LAG: Duration = Duration::from_secs(3);
 
 /// What the write waits for, with the next step.
 pub(super) async fn awaited(link: &Link, task: &Task, target: &Target) -> Result<Option<String>, Error> {
@@ -54,6 +57,33 @@ pub(super) fn awaited_limit(copies: &Copies, task: &Task, target: &Target) -> Op
 
     let (key, _) = limits.find(|(key, entry)| entry.target().is_some() && !holds(key, entry))?;
     Some(format!("waits until {key} is in force there; if this lasts, see that object's state"))
+}
+
+/// Whether this is a limit that must stay for now, because the workloads that it holds back are about to go.
+pub(super) fn outlasts_workloads(link: &Link, task: &Task) -> bool {
+    if !kinds::LIMITS.contains(&&*task.kind.id) {
+        return false;
+    }
+    let now = link.rest.env().clock.now();
+    let copies = &mut *link.copies.lock();
+
+    // The copies of a terminating namespace are planned one by one, so a workload may still have its target.
+    let namespace = &task.key.namespace;
+    let is_ending = !within(&copies.entries, namespace).any(|(key, it)| key.is_namespace() && it.target().is_some());
+    let is_going = within(&copies.entries, namespace).any(|(key, entry)| {
+        let runs = kinds::pod_spec(&key.kind).is_some() && entry.copy.as_ref().is_some_and(|copy| !copy.terminating);
+        match entry.want {
+            Want::Leave(Step::Remove | Step::Delete(_)) => runs,
+            Want::Apply(_) => runs && is_ending,
+            _ => false,
+        }
+    });
+
+    let Some(entry) = copies.entries.get_mut(&task.key) else { return false };
+    if is_going {
+        entry.outlasts_until = Some(now + COLLECTION_LAG);
+    }
+    entry.outlasts_until.is_some_and(|until| now < until)
 }
 
 fn awaited_copy(copies: &Copies, target: &Target, is_new: bool) -> Option<String> {
