@@ -44,9 +44,9 @@ def wrong_data(record: Record) -> Iterator[str]:
     used: dict[str, list[str]] = defaultdict(list)
     started: set[str] = set()
     for sample in record.samples:
-        claims = {(it.cluster, it.namespace): it.uid for it in sample.of("PersistentVolumeClaim") if it.name == "data-db-0"}
+        claims = {(it.cluster, it.namespace, it.name): it.uid for it in sample.of("PersistentVolumeClaim")}
         for pod in sample.of("Pod", value="db"):
-            claim = claims.get((pod.cluster, pod.namespace))
+            claim = claims.get((pod.cluster, pod.namespace, f"data-{pod.name}"))
             if not pod.is_active or pod.uid in started or not claim:
                 continue
 
@@ -68,7 +68,8 @@ def running_twice(record: Record) -> Iterator[str]:
         for it in sample.items:
             is_single = it.kind == "CronJob" or it.kind == "Pod" and it.value.startswith(("job", "db"))
             if is_single and it.is_active and it.is_steady:
-                places[f"{it.namespace}/{it.value or it.name}"].add(it.cluster)
+                # Of a StatefulSet, it is each ordinal that runs once.
+                places[f"{it.namespace}/{it.value if it.value.startswith('job') else it.name}"].add(it.cluster)
 
         doubled = {name for name, clusters in places.items() if len(clusters) > 1}
         yield from (f"{name} runs in two clusters" for name in doubled - before if not was_cut(record, sample.at))
@@ -81,7 +82,7 @@ def exceeded_limits(record: Record) -> Iterator[str]:
         # As the manual says, both clusters have their part of the quota during a move.
         may_move = len(record.said(r"place shop|drain|rebalance|leave|^cut", sample.at)) > 1
         if len(pods) > QUOTA * (1 + may_move):
-            yield f"shop has more pods than its quota of {QUOTA}"
+            yield f"shop has more pods than its quota of {QUOTA}{', even doubled for a move' * may_move}"
         yield from (f"a privileged pod of shop is in {it.cluster}" for it in pods if it.value == "privileged")
 
 

@@ -101,6 +101,7 @@ def epilogue() -> str:
         lines.append(do(f"kubectl get cluster {cluster} || {join(cluster)}"))
         lines += [do(f"quorate federation {verb} --undo {cluster}") for verb in ("pause", "drain")]
     for namespace in NAMESPACES:
+        lines.append(do(f"kubectl -n {namespace} delete deployment/privileged"))
         lines.append(do(f"kubectl -n {namespace} scale deployment/web --replicas={FINAL_REPLICAS}"))
         lines.append(do(f"kubectl -n {namespace} set image deployment/web main={FINAL_IMAGE}"))
     return "\n".join([*lines, "$ witness verdict", ""])

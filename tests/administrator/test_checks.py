@@ -14,7 +14,7 @@ def pod(cluster: str, app: str, uid: str = "", **fields: Any) -> Item:
     return Item(cluster, "shop", "Pod", app, uid or f"{app}-{cluster}", app, **fields)
 
 
-def claim(cluster: str, name: str = "data-db-0") -> Item:
+def claim(cluster: str, name: str = "data-db") -> Item:
     return Item(cluster, "shop", "PersistentVolumeClaim", name, f"{name}-{cluster}")
 
 
