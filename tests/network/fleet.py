@@ -211,6 +211,18 @@ def move(quorate: str, callers: list[Caller], cluster: str) -> None:
         caller.await_served_by(cluster)
 
 
+def move_and_return(quorate: str, callers: list[Caller]) -> None:
+    move(quorate, callers, "east")
+    since = time.monotonic()
+    move(quorate, callers, "ours")
+    move(quorate, callers, "east")
+
+    sent = sum(it.start > since for caller in callers for it in caller.client.requests)
+    failed = [(caller.cluster, it.error) for caller in callers for it in caller.client.failures() if it.start > since]
+    print(f"moved from east to ours and back: {len(failed)} of {sent} requests failed", flush=True)
+    assert not failed, failed
+
+
 def fail_over(caller: Caller, machines: list[Server], fault: str, rule: str) -> None:
     """The machines answer as `rule` says, and traffic goes from `west` to `ours`."""
     caller.await_served_by("west")
@@ -252,6 +264,13 @@ def main(quorate: str, programs: Path, coredns: Path, image: Path, outside: Host
     east, *_ = callers = [Caller(cluster) for cluster in (*upstream, "ours")]
     for caller in callers:
         caller.await_served_by(caller.cluster)
+
+    # Before the faults: kube-proxy keeps their unanswered flows for two minutes, and a client that reuses such a port follows one.
+    move_and_return(quorate, callers)
+    run(quorate, "federation", "place", "shop", "--clusters", ",".join(it.cluster for it in callers))
+    for caller in callers:
+        caller.await_served_by(caller.cluster)
+
     for caller in callers:
         steer(quorate, callers, caller.cluster)
 
@@ -262,18 +281,6 @@ def main(quorate: str, programs: Path, coredns: Path, image: Path, outside: Host
     run(quorate, "federation", "export", "shop/web", "--weights", "east=0,west=1")
     fail_over(east, upstream["west"], "killed", "meta l4proto tcp reject with tcp reset")
     fail_over(east, upstream["west"], "blackholed", "drop")
-
-    run(quorate, "federation", "export", "shop/web", "--weights=")
-    eventually("west is back", lambda: condition("cluster/west", "Ready")["status"] == "True")
-    move(quorate, callers, "east")
-    since = time.monotonic()
-    move(quorate, callers, "ours")
-    move(quorate, callers, "east")
-
-    sent = sum(it.start > since for caller in callers for it in caller.client.requests)
-    failed = [(caller.cluster, it.error) for caller in callers for it in caller.client.failures() if it.start > since]
-    print(f"moved from east to ours and back: {len(failed)} of {sent} requests failed", flush=True)
-    assert not failed, failed
 
 
 if __name__ == "__main__":
