@@ -247,6 +247,11 @@ fn reset_after_a_crash(solo: &mut Solo) -> Result<()> {
     let refusal = solo.quorate(&["reset", "--yes"]).err().context("a running node was reset")?.to_string();
     ensure!(refusal.contains("the node runs"), "{refusal}");
     solo.process()?.kill()?;
+    // The kernel takes a moment to remove the namespaces that only the agent held.
+    await_true("the node's test pods to be gone", PODS_DEADLINE, || {
+        Ok(!solo.network()?.iter().any(|line| line.contains("qpodtest")))
+    })?;
+
     let (before, kept) = (solo.network()?, solo.data.join("node/volumes/kept"));
     std::fs::create_dir_all(&kept)?;
     let plan = solo.quorate(&["reset", "--dry-run"])?;
