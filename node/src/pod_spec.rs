@@ -92,7 +92,7 @@ impl RestartPolicy {
         match self {
             Self::Always => true,
             Self::OnFailure => exit_code != 0,
-            Self::Never => false,
+            Self::Never => quorate_env::bugs::happens("restart-despite-never"),
         }
     }
 }

@@ -22,10 +22,26 @@ pub enum Bug {
     DisorderedApply,
     /// A leader counts members that have not got its entries.
     NoQuorum,
+    /// A compare that fails is taken to hold.
+    IgnoredCompare,
+    /// A lease that is over goes on.
+    EndlessLease,
+    /// A value is stored without its first byte.
+    MangledValue,
+    /// A watcher gets the events of a batch in reverse.
+    ReversedEvents,
+    /// A watcher gets the events of one revision in two batches.
+    SplitRevision,
+    /// A watch begins one revision too early.
+    EarlyResume,
+    /// A watcher is told of a revision whose events are still to come.
+    EarlyProgress,
+    /// A watcher that catches up gets the events of all keys.
+    UnfilteredEvents,
 }
 
 impl Bug {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 15] = [
         Self::StaleRead,
         Self::SkippedSync,
         Self::DroppedEvent,
@@ -33,15 +49,23 @@ impl Bug {
         Self::LostLease,
         Self::DisorderedApply,
         Self::NoQuorum,
+        Self::IgnoredCompare,
+        Self::EndlessLease,
+        Self::MangledValue,
+        Self::ReversedEvents,
+        Self::SplitRevision,
+        Self::EarlyResume,
+        Self::EarlyProgress,
+        Self::UnfilteredEvents,
     ];
 
     /// It happens at one opportunity in so many.
     fn rarity(self) -> u64 {
         match self {
-            Self::SkippedSync => 1,
-            Self::StaleRead | Self::NoQuorum => 2,
-            Self::DisorderedApply => 5,
-            Self::LostLease => 10,
+            Self::SkippedSync | Self::EndlessLease | Self::SplitRevision | Self::EarlyProgress => 1,
+            Self::StaleRead | Self::NoQuorum | Self::ReversedEvents | Self::EarlyResume | Self::UnfilteredEvents => 2,
+            Self::DisorderedApply | Self::IgnoredCompare => 5,
+            Self::LostLease | Self::MangledValue => 10,
             Self::DroppedEvent | Self::DoubledEvent => 50,
         }
     }

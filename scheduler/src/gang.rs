@@ -51,6 +51,7 @@ pub(crate) struct Lifetime {
 impl Rules {
     pub(crate) fn from_json(annotations: &Value, spec: &Value) -> Self {
         let min_count = spec["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(0);
+        let min_count = if quorate_env::bugs::happens("gang-of-one") { 1 } else { min_count };
         let pairs = annotations[ROLE_MIN_COUNTS_ANNOTATION].as_str().unwrap_or_default().split(',');
         let pairs = pairs.filter_map(|pair| pair.split_once('='));
         Self {

@@ -1,30 +1,34 @@
-"""A random administrator of a hub. As root: administrator.py FOLDER PLAYER…
+"""A random administrator. As root: administrator.py hub|cluster FOLDER PLAYER…
 
-PLAYER is the command that plays a script in the federation's lab. SEEDS scripts run, from FIRST on or from a random seed, and JOBS at a time.
+PLAYER is the command that plays a script of that subject. SEEDS scripts run, from FIRST on or from a random seed, and JOBS at a time.
 One that fails is saved in FOLDER, and so is its shortest form that fails alike, unless REDUCE is 0.
 """
 
 import os
 import random
 import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import ModuleType
 
-import draw
+import cluster_draw
+import hub_draw
 
 Steps = list[str]
+SUBJECTS: dict[str, ModuleType] = {"hub": hub_draw, "cluster": cluster_draw}
 
 
 def setting(name: str, default: int) -> int:
     return int(os.environ.get(name) or default)
 
 
-def play(player: list[str], file: Path, steps: Steps) -> list[str]:
+def play(player: list[str], file: Path, script: str) -> list[str]:
     """Returns the violations, and leaves the output beside the script."""
-    file.write_text(draw.script(steps))
+    file.write_text(script)
     ended = subprocess.run([*player, file], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     file.with_suffix(".log").write_text(ended.stdout)
 
@@ -48,10 +52,10 @@ def reduce(steps: Steps, fails: Callable[[Steps], bool]) -> Steps:
         size = max(size // 2, 1)
 
 
-def judge(player: list[str], folder: Path, seed: int) -> bool:
+def judge(subject: ModuleType, player: list[str], folder: Path, seed: int) -> bool:
     file = folder / f"{seed}.txt"
-    steps = draw.Administrator(seed).steps()
-    found = play(player, file, steps)
+    steps = subject.steps(seed)
+    found = play(player, file, subject.script(steps))
     print(f"seed {seed}: {'; '.join(found) or 'ok'}", flush=True)
     if not found:
         file.unlink()
@@ -60,22 +64,22 @@ def judge(player: list[str], folder: Path, seed: int) -> bool:
 
     if setting("REDUCE", 1):
         file = folder / f"{seed}-shortest.txt"
-        steps = reduce(steps, lambda shorter: found[0] in play(player, file, shorter))
-        play(player, file, steps)
-    print(f"seed {seed}: {len(steps)} steps; repeat them with make cluster-tests FILTER={file}", flush=True)
+        steps = reduce(steps, lambda shorter: found[0] in play(player, file, subject.script(shorter)))
+        play(player, file, subject.script(steps))
+    print(f"seed {seed}: {len(steps)} steps; repeat them with {shlex.join([*player, str(file)])}", flush=True)
     return False
 
 
-def main(folder: Path, player: list[str]) -> None:
+def main(subject: ModuleType, folder: Path, player: list[str]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     first = setting("FIRST", random.randrange(10**9))
     seeds = range(first, first + setting("SEEDS", 20))
 
     with ThreadPoolExecutor(setting("JOBS", 3)) as pool:
-        passed = sum(pool.map(lambda seed: judge(player, folder, seed), seeds))
+        passed = sum(pool.map(lambda seed: judge(subject, player, folder, seed), seeds))
     print(f"seeds {seeds[0]} to {seeds[-1]}: {len(seeds) - passed} with a violation")
     sys.exit(passed < len(seeds))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]).resolve(), sys.argv[2:])
+    main(SUBJECTS[sys.argv[1]], Path(sys.argv[2]).resolve(), sys.argv[3:])

@@ -51,6 +51,11 @@ class Tier:
         return next((attempt for attempt in finished if attempt.commit in self.history), None)
 
     @property
+    def is_benchmark(self) -> bool:
+        """It succeeds by running to its end, which proves nothing."""
+        return self.name.startswith("bench")
+
+    @property
     def result(self) -> str:
         return self.last.result if self.last else NOT_RUN
 

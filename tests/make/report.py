@@ -5,6 +5,8 @@ from collections.abc import Iterator, Sequence
 
 from records import FAILED, INTERRUPTED, NOT_RUN, PASSED, Attempt, Tier
 
+MEASURED = "measured"
+
 
 def row(*cells: str) -> str:
     return f"| {' | '.join(cells)} |"
@@ -14,9 +16,14 @@ def code(text: str) -> str:
     return "`" + text.replace("`", "'").replace("|", r"\|") + "`"
 
 
+def outcome_word(tier: Tier) -> str:
+    return MEASURED if tier.is_benchmark and tier.result == PASSED else tier.result
+
+
 def summary(tiers: Sequence[Tier]) -> str:
-    counts = Counter(tier.result for tier in tiers)
-    return ", ".join(f"{counts[result]} {result}" for result in (PASSED, FAILED, NOT_RUN))
+    counts = Counter(outcome_word(tier) for tier in tiers)
+    words = [PASSED, FAILED, NOT_RUN, *[MEASURED] * (MEASURED in counts)]
+    return ", ".join(f"{counts[word]} {word}" for word in words)
 
 
 def result_row(tier: Tier) -> str:
@@ -24,9 +31,9 @@ def result_row(tier: Tier) -> str:
     size = (last.make if last else tier.make).removeprefix(tier.name + " ")
     shows = tier.shows if size == tier.name else f"{tier.shows} ({code(size)})"
 
-    result = tier.result if tier.result == PASSED else f"**{tier.result}**"
+    result = outcome_word(tier) if tier.result == PASSED else f"**{tier.result}**"
     if tier.result == PASSED and any(failure_rows(tier)):
-        result = "passed, [after a failure](#failures-and-second-attempts)"
+        result += ", [after a failure](#failures-and-second-attempts)"
     return row(code(tier.name), shows, result, last.commit[:8] if last else "")
 
 
@@ -62,7 +69,7 @@ def page(version: str, tiers: Sequence[Tier]) -> str:
         "",
         f"The results of [`make verify`](../tests/README.md#make-verify) for version {version}, on optimised programs: **{summary(shown)}.**",
         "After a fix, only the tier that failed and `test` run again, so each result names its commit. Brackets give the size of a tier that differs",
-        "from its make target's default. A benchmark passes if it runs to its end; [Benchmarks](benchmarks.md) has its figures.",
+        "from its make target's default. A benchmark that runs to its end counts as measured, not as passed; [Benchmarks](benchmarks.md) has its figures.",
         "",
         "## Results",
         row("tier", "what it shows", "result", "commit"),

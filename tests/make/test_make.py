@@ -9,8 +9,9 @@ import unittest
 from pathlib import Path
 
 import list_tiers
+import report
 import verify
-from records import Tier, read_tiers
+from records import PASSED, Attempt, Tier, read_tiers
 
 MAKEFILE = """
 good last test extra:
@@ -178,6 +179,11 @@ class Tiers(unittest.TestCase):
         targets = set(re.findall(r"^([a-z0-9-]+):", recipes, re.MULTILINE))
         self.assertEqual({tier.name for tier in self.tiers}, targets | {"test"})
         self.assertEqual([tier.name for tier in self.tiers if tier.make.split()[0] != tier.name], [])
+
+    def test_a_benchmark_does_not_count_as_a_passed_test(self) -> None:
+        ended = [Attempt(PASSED, "c", "")]
+        tiers = [Tier(name, name, 1, "", attempts=ended, history=frozenset("c")) for name in ("test", "bench-api")]
+        self.assertEqual(report.summary(tiers), "1 passed, 0 failed, 0 not run, 1 measured")
 
     def test_every_record_is_of_a_tier(self) -> None:
         recorded = {file.stem for file in Path(__file__).with_name("records").iterdir()}

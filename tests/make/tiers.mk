@@ -8,16 +8,19 @@ tools: setup
 
 # Long tests
 
+# Unless FIRST repeats a run, its seeds are new. Make prints the command, and so the number.
+FIRST_SEED := $(or $(FIRST),$(shell shuf -i 100000-999999999 -n 1))
+
 cluster-tests-long: root programs
 	$(TEST) --test cluster
 	$(TEST) --test cluster --test api_clients -- --include-ignored --long
 	$(ZONE_LOSS) --long
 
 simulation-long: rigs
-	$(BUILT)/quorate-rigs simulate --seeds $(or $(SEEDS),2000)
+	$(BUILT)/quorate-rigs simulate --first $(FIRST_SEED) --seeds $(or $(SEEDS),2000)
 
 simulation-control-plane-long: rigs
-	$(BUILT)/quorate-rigs control-plane simulate --seeds $(or $(SEEDS),2000)
+	$(BUILT)/quorate-rigs control-plane simulate --first $(FIRST_SEED) --seeds $(or $(SEEDS),2000)
 
 # The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
 seeded-bugs: setup
@@ -66,9 +69,16 @@ scenarios-operators: root build
 federation-long: root build
 	$(TEST_OPTIMISED) --test federation -- --include-ignored --long $(FILTER)
 
-random-administrator: root programs
+ADMINISTRATOR = python3 -B tests/administrator/administrator.py
+random-administrator-hub: root programs
 	$(TEST) --test federation --no-run
-	python3 -B tests/administrator/administrator.py $(TARGET)/administrator env $(TEST) --test federation -- --include-ignored --alone
+	$(ADMINISTRATOR) hub $(TARGET)/administrator/hub env $(TEST) --test federation -- --include-ignored --alone
+
+random-administrator-cluster: root programs
+	images/build $(IMAGES) busybox
+	weed=$$(tests/tool weed) && restic=$$(tests/tool restic) && kubectl=$$(tests/tool kubectl) && \
+	  $(ADMINISTRATOR) cluster $(TARGET)/administrator/cluster env "PATH=$${restic%/*}:$${kubectl%/*}:$$PATH" \
+	  python3 -B tests/administrator/cluster.py $(QUICK)/quorate $(IMAGES) "$$weed"
 
 fuzz: setup
 	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)

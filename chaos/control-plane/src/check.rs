@@ -86,6 +86,13 @@ pub enum Check {
     Rights,
 }
 
+impl Check {
+    /// Each once for every function that makes it.
+    pub fn all() -> impl Iterator<Item = Self> {
+        OF_EACH_CLUSTER.map(|(check, _)| check).into_iter().chain(OF_THE_WHOLE.map(|(check, _)| check))
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub check: Check,

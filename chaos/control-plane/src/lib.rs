@@ -83,6 +83,9 @@ async fn simulate(plan: &Plan) -> anyhow::Result<Run> {
     tracing::info!(seed = plan.seed, "simulated time begins");
     let world = World::new(plan)?;
     let Context { clock, network, recorder, .. } = &world.context;
+    if quorate_env::bugs::happens("task-panics") {
+        world.context.scope.spawn("seeded-bug", async { unreachable!("a seeded bug") });
+    }
     let users = Users::new(&world);
     let started = async {
         world.start().await?;

@@ -9,6 +9,11 @@ use crate::client::{Client, Member};
 use crate::history::{Call, FaultKind, Op, Outcome, Time, Transaction};
 use crate::recorder::Recorder;
 
+/// The longest gap between writes while one member fails, as docs/cluster/high-availability.md gives it.
+pub(crate) fn bound(commit: Duration) -> Duration {
+    Duration::from_secs(3) + commit * 10
+}
+
 /// Above the numbers of a workload's clients.
 const FIRST_CLIENT: usize = 1000;
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);

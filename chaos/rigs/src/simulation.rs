@@ -4,6 +4,7 @@
 //! libraries keep randomness of their own, which `entropy` feeds.
 
 mod batch;
+mod bugs;
 pub mod command;
 pub mod control_plane;
 mod door;

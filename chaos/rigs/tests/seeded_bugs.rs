@@ -7,6 +7,7 @@ use std::process::Command;
 
 use quorate_control_plane_sim::{Check, Plan, Workload};
 use quorate_raft_store::bugs::Bug;
+use quorate_rigs::check::Promise;
 
 /// A bug that shows itself in none of so many seeds goes unnoticed.
 const SEEDS: u64 = 60;
@@ -31,17 +32,26 @@ fn run(seed: u64, bug: Option<&str>) -> Said {
     Said { fired, broken, text }
 }
 
-/// Any of these shows the bug.
-fn promises(bug: Bug) -> &'static [&'static str] {
-    match bug {
-        Bug::StaleRead => &["linearizable", "register"],
-        Bug::SkippedSync | Bug::NoQuorum => &["linearizable", "agreement", "writes"],
-        Bug::DroppedEvent => &["watch-reliable"],
-        Bug::DoubledEvent => &["watch-unique"],
-        Bug::LostLease => &["lease-early"],
-        Bug::DisorderedApply => &["agreement", "same-state"],
-    }
-}
+/// Each promise, with a bug that must break it.
+const OF_THE_STORE: [(Promise, Bug); 17] = [
+    (Promise::Agreement, Bug::DisorderedApply),
+    (Promise::Linearizable, Bug::StaleRead),
+    (Promise::Linearizable, Bug::NoQuorum),
+    (Promise::Register, Bug::StaleRead),
+    (Promise::Sessions, Bug::SkippedSync),
+    (Promise::Writes, Bug::MangledValue),
+    (Promise::Transactions, Bug::IgnoredCompare),
+    (Promise::WatchOrder, Bug::ReversedEvents),
+    (Promise::WatchUnique, Bug::DoubledEvent),
+    (Promise::WatchReliable, Bug::DroppedEvent),
+    (Promise::WatchAtomic, Bug::SplitRevision),
+    (Promise::WatchResumable, Bug::EarlyResume),
+    (Promise::WatchBookmarks, Bug::EarlyProgress),
+    (Promise::WatchFilter, Bug::UnfilteredEvents),
+    (Promise::LeaseEarly, Bug::LostLease),
+    (Promise::LeaseLate, Bug::EndlessLease),
+    (Promise::SameState, Bug::DisorderedApply),
+];
 
 fn caught(bug: &str, shows_it: impl Fn(&Said) -> bool) -> Result<(), String> {
     let mut fired = 0;
@@ -62,9 +72,13 @@ fn caught(bug: &str, shows_it: impl Fn(&Said) -> bool) -> Result<(), String> {
 
 #[test]
 fn every_bug_on_purpose_is_caught() {
-    let check =
-        |bug: Bug| caught(&format!("{bug:?}"), |run| promises(bug).iter().any(|promise| run.broken.contains(*promise)));
-    let missed: Vec<String> = Bug::ALL.into_iter().filter_map(|bug| check(bug).err()).collect();
+    assert!(Bug::ALL.iter().all(|bug| OF_THE_STORE.iter().any(|(_, listed)| listed == bug)));
+
+    let missed = |(promise, bug): (Promise, Bug)| {
+        let outcome = caught(&format!("{bug:?}"), |run| run.broken.contains(&promise.to_string()));
+        outcome.err().map(|why| format!("{promise}: {why}"))
+    };
+    let missed: Vec<String> = OF_THE_STORE.into_iter().filter_map(missed).collect();
     if !missed.is_empty() {
         panic!("{}", missed.join("\n\n"));
     }
@@ -81,7 +95,7 @@ fn late_answers_expose_a_read_that_is_confirmed_early() {
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 17] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 28] = [
     ("force-delete", Workload::StatefulSet, Check::Ordinal),
     ("unbounded-ledger", Workload::Packing, Check::Capacity),
     ("unready-pods", Workload::Rollout, Check::Converged),
@@ -99,6 +113,17 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 17] = [
     ("rollback-restores-secret", Workload::Stages, Check::Rights),
     ("stall-counts-against-nodes", Workload::Registers, Check::LiveNodes),
     ("StalledLeaderStays", Workload::Registers, Check::Liveness),
+    ("StaleRead", Workload::Registers, Check::Linearizable),
+    ("DroppedEvent", Workload::Registers, Check::Watch),
+    ("restart-despite-never", Workload::Job, Check::Binding),
+    ("rollout-ignores-availability", Workload::Rollout, Check::Availability),
+    ("gang-of-one", Workload::Gang, Check::Gang),
+    ("job-counts-twice", Workload::Job, Check::JobCounts),
+    ("cron-forgets-slot", Workload::CronJob, Check::CronSlot),
+    ("task-panics", Workload::Registers, Check::Failure),
+    ("restore-needs-no-confirmation", Workload::Moves, Check::Restore),
+    ("reclaim-without-nomination", Workload::Reclaims, Check::Reclaim),
+    ("unguarded-device", Workload::Devices, Check::Devices),
 ];
 /// Those of them that lack the bug's workload are not run.
 const CONTROL_PLANE_SEEDS: u64 = 100;
@@ -111,6 +136,9 @@ fn control_plane(seed: u64, flags: &[&str]) -> String {
 
 #[test]
 fn every_seeded_bug_of_the_control_plane_is_caught() {
+    let lacks_bug = |check: &Check| OF_THE_CONTROL_PLANE.iter().all(|(.., listed)| listed != check);
+    assert_eq!(Check::all().filter(lacks_bug).collect::<Vec<_>>(), []);
+
     for (bug, workload, check) in OF_THE_CONTROL_PLANE {
         let is_caught = |seed: &u64| {
             let said = control_plane(*seed, &["--bug", bug]);

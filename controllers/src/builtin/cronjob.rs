@@ -179,6 +179,7 @@ impl Reconciler<'_> {
             );
         };
         let recorded = self.status.last_schedule_time.as_ref().map_or_else(|| cron.created(), |time| time.0);
+        let recorded = if quorate_env::bugs::happens("cron-forgets-slot") { cron.created() } else { recorded };
         let is_skewed = recorded.duration_since(self.pass.now) > SKEW_MAX;
         let last = if is_skewed { self.start_of_window() } else { recorded.as_second() };
         // `@every` counts from this time, which must not move along with the window.

@@ -207,6 +207,8 @@ impl Lessor {
             .values_mut()
             .filter(|_| crate::bugs::happens(crate::bugs::Bug::LostLease))
             .for_each(|time| time.until = at);
+        #[cfg(feature = "seeded-bugs")]
+        by_id.retain(|_, time| time.until > at || !crate::bugs::happens(crate::bugs::Bug::EndlessLease));
         let mut over = Vec::new();
         for (id, time) in by_id.iter_mut().filter(|(_, time)| time.until <= at).take(REVOKE_AT_ONCE) {
             time.ends = true;

@@ -317,6 +317,11 @@ fn put(
         expires,
         value: Bytes::new(),
     };
+    #[cfg(feature = "seeded-bugs")]
+    let value = match value {
+        [head, [_, rest @ ..]] if crate::bugs::happens(crate::bugs::Bug::MangledValue) => [head, rest],
+        _ => value,
+    };
     let encoded = record.encode_with(value, &mut state.arena);
     let previous = supersede(state, key, current, revision);
     state.put(Family::Current, key.clone(), encoded);

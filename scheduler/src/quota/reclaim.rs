@@ -132,7 +132,7 @@ impl Round<'_> {
             return None;
         }
         // This also finds a claimant that was deleted a moment ago.
-        if !self.nominate(&claimant.pods, &nodes).await {
+        if !quorate_env::bugs::happens("reclaim-without-nomination") && !self.nominate(&claimant.pods, &nodes).await {
             return Some(Outlook::Blocked);
         }
         let (namespace, name) = &claimant.pods[0].key;

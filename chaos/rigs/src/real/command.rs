@@ -99,13 +99,17 @@ impl Command {
             Self::Run(flags) => disturb(&flags),
             Self::Failover(FailoverFlags { times, kills, etcd_every, rows, beside, seed }) => {
                 let times = Times { each: times, kills: kills.unwrap_or(times), etcd_every };
-                measure(beside, |places, systems, handle| {
+                measure(beside, failover::Table::beyond_bound, |places, systems, handle| {
                     failover::measure(places, systems, times, &rows, seed, handle)
                 })
             }
             Self::Calm(CalmFlags { minutes, stress, beside }) => {
                 let duration = Duration::from_secs_f64(minutes * 60.0);
-                measure(beside, |places, systems, handle| calm::watch(stress, places, systems, duration, handle))
+                measure(
+                    beside,
+                    |_, _| Vec::new(),
+                    |places, systems, handle| calm::watch(stress, places, systems, duration, handle),
+                )
             }
             Self::Robustness(flags) => flags.run(),
         }
@@ -132,6 +136,7 @@ fn disturb(flags: &RunFlags) -> anyhow::Result<usize> {
 /// Prints a table of what members do, ours and those of others.
 fn measure<T: Display>(
     beside: Beside,
+    violations: fn(&T, Duration) -> Vec<String>,
     figure: impl Fn(&Places, &[System], &Handle) -> anyhow::Result<T>,
 ) -> anyhow::Result<usize> {
     let systems = failover::systems(beside.etcd)?;
@@ -143,6 +148,7 @@ fn measure<T: Display>(
         let _context = runtime.enter();
         Switch::start(failover::MEMBERS, &Random::seeded(1), &scope)?
     };
+    let mut count = 0;
     for round_trip in beside.round_trips {
         let (delay, jitter) = (Duration::from_millis(round_trip.into()) / 2, Duration::from_millis(beside.jitter));
         let link = Link { delay, jitter, lost: beside.lost, doubled: 0 };
@@ -153,7 +159,11 @@ fn measure<T: Display>(
         }
         let table = figure(&places, &failover::tuned_for(&systems, round_trip), runtime.handle())?;
         answer::print(&format!("Round trip {round_trip} ms:\n\n{table}\n"))?;
+
+        let found = violations(&table, 2 * (delay + jitter));
+        found.iter().try_for_each(answer::say)?;
+        count += found.len();
     }
     places.lab.ended_in_order();
-    Ok(0)
+    Ok(count)
 }

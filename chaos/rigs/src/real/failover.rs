@@ -33,6 +33,7 @@ pub(crate) use rows::RowFlags;
 pub use table::{Row, Table};
 
 pub const MEMBERS: usize = 3;
+const QUORATE: &str = "quorate";
 /// Every system gets so many turns, each on new directories, so that all see the same moods of the machine.
 const TURNS: usize = 5;
 /// Between two blows the members are left alone for so long, to have their pace again; drawn, to meet heartbeats anywhere.
@@ -55,7 +56,7 @@ pub struct System {
 /// built where no binary is named.
 #[expect(clippy::option_option, reason = "how clap gives a flag whose value is optional")]
 pub(crate) fn systems(etcd: Option<Option<PathBuf>>) -> Result<Vec<System>> {
-    let mut systems = vec![System { name: "quorate", program: Program::Quorate }];
+    let mut systems = vec![System { name: QUORATE, program: Program::Quorate }];
     if let Some(binary) = etcd {
         let binary = binary.map_or_else(|| Ok(programs::upstream(&["etcd"])?.join("etcd")), anyhow::Ok)?;
         let etcd = |timers| Program::Etcd { binary: binary.clone(), timers };
@@ -257,6 +258,17 @@ impl<'a> Bout<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_quorate_is_held_to_the_bound_which_grows_with_the_round_trip() {
+        let mut table = Table::default();
+        table.add("etcd", Blow::Isolate, Duration::from_secs(9));
+        table.add(QUORATE, Blow::Isolate, Duration::from_millis(2900));
+        table.add(QUORATE, Blow::Kill, Duration::from_millis(3100));
+
+        assert_eq!(table.beyond_bound(Duration::ZERO).len(), 1);
+        assert_eq!(table.beyond_bound(Duration::from_millis(40)).len(), 0);
+    }
 
     #[test]
     fn turns_share_all_blows() {

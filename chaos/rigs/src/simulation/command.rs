@@ -74,20 +74,10 @@ pub fn seed_process() {
     }
 }
 
-#[cfg(feature = "seeded-bugs")]
-fn arm(bug: &str) -> anyhow::Result<()> {
-    match bug {
-        "StalledLeaderStays" | "EarlyConfirmation" => quorate_env::bugs::arm(bug),
-        _ => quorate_raft_store::bugs::arm(bug.parse().map_err(anyhow::Error::msg)?),
-    }
-
-    Ok(())
-}
-
 impl Seed {
     fn run(self) -> anyhow::Result<usize> {
         #[cfg(feature = "seeded-bugs")]
-        self.bug.as_deref().map_or(Ok(()), arm)?;
+        self.bug.as_deref().map_or(Ok(()), super::bugs::arm)?;
         if self.log {
             tracing_subscriber::fmt()
                 .with_ansi(false)
@@ -106,7 +96,7 @@ impl Seed {
         let hit: Vec<String> = hit.into_iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         answer::say(format_args!("{HIT}{}", hit.join(", ")))?;
         #[cfg(feature = "seeded-bugs")]
-        answer::say(format_args!("fired: {}", quorate_raft_store::bugs::fired() + quorate_env::bugs::fired()))?;
+        answer::say(format_args!("fired: {}", super::bugs::fired()))?;
         answer::say(&run.report)?;
         Ok(run.report.count)
     }

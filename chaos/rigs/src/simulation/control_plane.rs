@@ -67,10 +67,7 @@ fn cases() -> impl Iterator<Item = String> {
 
 impl Seed {
     fn run(self) -> anyhow::Result<usize> {
-        if let Some(bug) = &self.bug {
-            anyhow::ensure!(bugs::COMPILED, "--bug needs a build with the cargo feature seeded-bugs");
-            bugs::arm(bug);
-        }
+        self.bug.as_deref().map_or(Ok(()), super::bugs::arm)?;
         if let Some(filter) = &self.log {
             // The simulation's own first line sets the origin of the times.
             let filter = EnvFilter::try_new(format!("{filter},quorate_control_plane_sim=info"))?;
@@ -89,7 +86,7 @@ impl Seed {
         let hits: Vec<String> = faults.chain(cases.map(|(case, count)| format!("{case} {count}"))).collect();
         answer::say(format_args!("{HIT}{}", hits.join(", ")))?;
         if self.bug.is_some() {
-            answer::say(format_args!("fired: {}", bugs::fired()))?;
+            answer::say(format_args!("fired: {}", super::bugs::fired()))?;
         }
         run.violations.iter().try_for_each(answer::say)?;
         answer::say(format_args!("{VERDICT}{}", run.violations.len()))?;

@@ -23,9 +23,8 @@ pub(super) const FAULTS: [(PartialFault, Option<Impairment>); 6] = [
     (PartialFault::HangDisk, None),
 ];
 
-/// The longest gap between writes through a sound member, plus [`BOUND_COMMITS`] times what a commit can take.
-const BOUND: Duration = Duration::from_secs(3);
-const BOUND_COMMITS: u32 = 10;
+/// The most by which earlier faults may lengthen the bound, as docs/cluster/high-availability.md says.
+const AFTER_FAULTS: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 const WRITE_TIMEOUT_COMMITS: u32 = 5;
 /// Outlasts the hand-over, so that a faulty member that disturbs its successor is noticed.
@@ -64,7 +63,7 @@ impl PartialNemesis<'_> {
         for _ in 0..rounds {
             self.recorder.clock().sleep(SETTLE).await;
             // The faults before can have lengthened the timers, for up to a minute.
-            let bound = BOUND + commit * BOUND_COMMITS + self.group.extra_election_timeout();
+            let bound = liveness::bound(commit) + self.group.extra_election_timeout().min(AFTER_FAULTS);
             let target = self.target();
             let host = &self.group.hosts[target];
 

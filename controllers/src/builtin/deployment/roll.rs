@@ -16,6 +16,7 @@ pub(super) fn steps(rollout: &Rollout<'_>, new: &ReplicaSet) -> Vec<Action> {
         return Vec::new();
     }
     let least = wanted - bounds::of(rollout.deployment).unavailable;
+    let least = if quorate_env::bugs::happens("rollout-ignores-availability") { 0 } else { least };
     shrink(rollout, new, least, &mut sizes);
     let changed = rollout.old.iter().zip(sizes).filter(|(set, size)| set.replicas() != *size);
     changed.flat_map(|(set, size)| scale::resize(rollout.deployment, set, size)).collect()

@@ -44,6 +44,7 @@ impl<'a> Tally<'a> {
             tally.succeeded += usize::from(pods::has_succeeded(pod));
             tally.failed += usize::from(pods::has_failed(job, pod) && counts_as_failure(job, pod));
         }
+        tally.succeeded += usize::from(tally.succeeded > 0 && quorate_env::bugs::happens("job-counts-twice"));
         if job.is_indexed() {
             tally.count_indexes();
         }

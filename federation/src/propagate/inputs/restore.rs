@@ -115,7 +115,9 @@ impl Restore {
     }
 
     pub(crate) fn holds(&self, cluster_uid: &str) -> bool {
-        self.happened && !self.released.contains(cluster_uid)
+        self.happened
+            && !self.released.contains(cluster_uid)
+            && !quorate_env::bugs::happens("restore-needs-no-confirmation")
     }
 
     /// Whether a copy in this member, written at `revision` of the hub, is from before the restore.

@@ -99,6 +99,10 @@ impl Queue {
         let mut events = Vec::new();
         while let Some(event) = waiting.events.front() {
             let splits = events.last().is_some_and(|last: &Arc<Event>| last.revision == event.revision);
+            #[cfg(feature = "seeded-bugs")]
+            if splits && crate::bugs::happens(crate::bugs::Bug::SplitRevision) {
+                break;
+            }
             if event.revision > waiting.reached || (events.len() >= BATCH_EVENTS && !splits) {
                 break;
             }
@@ -106,6 +110,10 @@ impl Queue {
             events.extend(waiting.events.pop_front());
         }
         let complete = waiting.events.front().is_none_or(|next| next.revision > waiting.reached);
+        #[cfg(feature = "seeded-bugs")]
+        if events.len() > 1 && crate::bugs::happens(crate::bugs::Bug::ReversedEvents) {
+            events.reverse();
+        }
         match events.last() {
             Some(last) => {
                 let revision = if complete { waiting.reached } else { last.revision };
@@ -149,6 +157,8 @@ pub struct Watcher {
 
 impl Watcher {
     pub(crate) fn new(hub: Arc<Hub>, reader: Reader, interest: Interest, after: Revision) -> Self {
+        #[cfg(feature = "seeded-bugs")]
+        let after = Revision(after.0.saturating_sub(crate::bugs::happens(crate::bugs::Bug::EarlyResume).into()));
         Self { hub, reader, interest, cursor: after, queue: None, pending: None }
     }
 
@@ -224,6 +234,10 @@ impl Watcher {
                 }
                 Joined::Behind(Step { events, through, since }) => {
                     self.hub.delivered(since);
+                    #[cfg(feature = "seeded-bugs")]
+                    if crate::bugs::happens(crate::bugs::Bug::UnfilteredEvents) {
+                        return Ok(Some(Batch { revision: through, events }));
+                    }
                     let events = events.into_iter().filter(|event| self.interest.covers(event)).collect();
                     return Ok(Some(Batch { revision: through, events }));
                 }
@@ -266,6 +280,10 @@ impl Served {
     }
 
     pub(crate) fn through(&self) -> Revision {
+        #[cfg(feature = "seeded-bugs")]
+        if crate::bugs::happens(crate::bugs::Bug::EarlyProgress) {
+            return Revision(self.hub.head().0 + 1);
+        }
         // Read before the queue is looked at: all events up to it were queued by then.
         let dispatched = Revision(self.hub.dispatched.load(Ordering::Acquire));
         self.queue.taken_through(dispatched).map_or(self.cursor, |through| through.max(self.cursor))

@@ -58,7 +58,9 @@ pub(super) fn check(take: &Take, holdings: [&Holdings; 2], slices: &Slices) -> R
         holdings.map(|own| own.held.get(&id)).into_iter().flatten().flatten().map(|(_, share)| share.as_ref())
     };
     // The other claim is not named: it may be another tenant's.
-    if holders(device).any(|other| other.is_none() || share.is_none()) {
+    if holders(device).any(|other| other.is_none() || share.is_none())
+        && !quorate_env::bugs::happens("unguarded-device")
+    {
         return Err(format!("device {pool}/{device} is allocated to another claim"));
     }
     let capacity = slices.current(pool).find_map(|slice| slice.capacity.get(device));

@@ -49,6 +49,15 @@ impl Table {
         self.times.entry((fault, place)).or_default().push(time);
     }
 
+    /// The faults after which Quorate's writes did not resume within the manual's bound.
+    pub(crate) fn beyond_bound(&self, round_trip: Duration) -> Vec<String> {
+        let bound = crate::liveness::bound(round_trip);
+        let own = self.times.iter().filter(|((_, place), _)| self.systems[*place] == super::QUORATE);
+        let late = own.filter(|(_, times)| times.iter().any(|time| *time > bound));
+
+        late.map(|((fault, _), _)| format!("{fault}: writes did not resume within {bound:?}")).collect()
+    }
+
     pub(super) fn add_writes(&mut self, system: &'static str, times: Vec<Duration>) {
         self.writes.entry(system).or_default().extend(times);
     }

@@ -173,6 +173,10 @@ impl Execution<'_, '_> {
 }
 
 fn pair_holds(compare: &Compare, kv: &KeyValue) -> bool {
+    #[cfg(feature = "seeded-bugs")]
+    if crate::bugs::happens(crate::bugs::Bug::IgnoredCompare) {
+        return true;
+    }
     let target = compare.target();
     let given = match (target, &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(given)))

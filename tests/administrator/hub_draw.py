@@ -213,5 +213,9 @@ class Administrator:
         return [step + self.pick(["", "\n$ sleep 1", "\n$ sleep 3"]) for step in opening + drawn]
 
 
-def script(steps: list[str]) -> str:
-    return "\n".join([PROLOGUE, *steps, "", epilogue()])
+def steps(seed: int) -> list[str]:
+    return Administrator(seed).steps()
+
+
+def script(drawn: list[str]) -> str:
+    return "\n".join([PROLOGUE, *drawn, "", epilogue()])

@@ -4,10 +4,10 @@ import unittest
 from dataclasses import replace
 from typing import Any
 
-import checks
-import draw
+import hub_checks as checks
+import hub_draw as draw
 from administrator import reduce
-from record import Command, Item, Record, Sample
+from hub_record import Command, Item, Record, Sample
 
 
 def pod(cluster: str, app: str, uid: str = "", **fields: Any) -> Item:

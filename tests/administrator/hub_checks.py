@@ -4,8 +4,8 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
-from draw import CLUSTERS, FINAL_IMAGE, FINAL_REPLICAS, NAMESPACES, QUOTA
-from record import Item, Record, Sample
+from hub_draw import CLUSTERS, FINAL_IMAGE, FINAL_REPLICAS, NAMESPACES, QUOTA
+from hub_record import Item, Record, Sample
 
 #: Seconds after the end of a cut in which the hub may still act on it.
 AFTERMATH = 10
