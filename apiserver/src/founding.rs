@@ -26,7 +26,8 @@ pub enum FoundingError {
     #[error(
         "{} is not the CA that this cluster was created with (SHA-256 {told}, the cluster's is {recorded}): put the \
          cluster's own pki directory there, from another member or a backup; or start once with --replace-pki to \
-         continue with this one: every kubeconfig, node and token must then be recreated",
+         continue with this one: every kubeconfig, node and token of the other CA must then be recreated. That is also \
+         the way after restoring a backup from before a rotation of the CAs",
         path.display()
     )]
     Authority { path: PathBuf, told: String, recorded: String },

@@ -22,11 +22,13 @@ use crate::objects::{
     Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret, reference,
 };
 
+mod links;
 mod store;
 #[cfg(test)]
 mod tests;
 mod watch;
 
+pub(crate) use links::Link;
 use store::Listed;
 pub(crate) use store::{Delta, Effect, Store, parse_revision};
 use watch::{Watches, is_watched};
@@ -205,15 +207,17 @@ cached! {
     Namespace => namespaces,
     Node => nodes,
     Lease => leases in NODE_LEASES { indexed_by_owner(false) },
-    Pod => pods { indexed_by_node(|pod| &pod.spec.node_name), indexed_by_labels(true), sharing(Pod::share) },
+    Pod => pods {
+        indexed_by_node(|pod| &pod.spec.node_name), indexed_by_labels(true), indexed_by_links(links::of_pod), sharing(Pod::share)
+    },
     ReplicaSet => replica_sets,
     ReplicationController => replication_controllers,
     Deployment => deployments,
     ControllerRevision => revisions,
     DaemonSet => daemon_sets,
     StatefulSet => stateful_sets,
-    PersistentVolumeClaim => claims,
-    PersistentVolume => volumes,
+    PersistentVolumeClaim => claims { indexed_by_links(links::of_claim) },
+    PersistentVolume => volumes { indexed_by_node(links::node_of_volume), indexed_by_links(links::of_volume) },
     VolumeAttributesClass => attributes_classes,
     Service => services,
     Endpoints => endpoints,
@@ -232,9 +236,20 @@ cached! {
     HorizontalPodAutoscaler => autoscalers,
     StorageClass => storage_classes,
     CsiDriver => csi_drivers,
-    VolumeAttachment => attachments { indexed_by_node(|attachment| &attachment.spec.node_name) },
+    VolumeAttachment => attachments {
+        indexed_by_node(|attachment| &attachment.spec.node_name), indexed_by_links(links::of_attachment)
+    },
     ResourceClaim => device_claims,
     ResourceClaimTemplate => claim_templates,
     ResourceSlice => device_slices,
     DeviceTaintRule => taint_rules,
+}
+
+impl Cache {
+    /// The pods that name the claim and that `wanted` accepts, by name.
+    pub(crate) fn pods_of_claim(&self, claim: &ObjectKey, wanted: impl Fn(&Pod) -> bool) -> Vec<Arc<Pod>> {
+        let mut pods = self.pods.linked(&Link::Claim(claim.clone()));
+        pods.retain(|pod| wanted(pod));
+        pods
+    }
 }

@@ -41,6 +41,7 @@ RECOVERY_LIMIT = 150
 #: Of the log, what backups and a member that is left alone may lack. The manual says one second.
 LAG = 4
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
+ROTATION = ["trust", "sign", "retire"]
 WAIT = "--timeout=60s"
 recovers = Waiter(RECOVERY_LIMIT, pause=2, tolerate=until.tolerate)
 
@@ -67,6 +68,7 @@ class Administrator:
         self.tenant = 0
         #: The tenants whose Secrets the present one may have been given, by a restore.
         self.inherits = False
+        self.has_rotated_cas = False
         self.retired_tokens: list[str] = []
 
         token = self.must("quorate", "token", "create").strip()
@@ -123,6 +125,12 @@ class Administrator:
         nodes = self.attempt("kubectl", "get", "nodes", "-o", "jsonpath={..unschedulable}{..taints}")
         return not nodes.returncode and not nodes.stdout and all(it.is_running() and it.is_connected for it in self.nodes.values())
 
+    def has_ready_nodes(self) -> bool:
+        """Starts an agent that has ended, as its service would."""
+        for node in self.nodes.values():
+            node.power_on()
+        return bool(self.must("kubectl", "wait", "--for=condition=Ready", "node/n1", "node/n2"))
+
     def status_report(self) -> apps.Object:
         return dict(until("the status", lambda: self.serving().api.call("GET", "/quorate/v1/status")))
 
@@ -145,7 +153,7 @@ class Administrator:
         self.must("kubectl", "create", "configmap", "ledger", "--from-literal=count=0")
         self.must("kubectl", "create", "clusterrole", "history", "--verb=get", "--non-resource-url=/quorate/v1/history")
         self.must("kubectl", "create", "clusterrolebinding", "history", "--clusterrole=history", "--group=tenants")
-        until("the nodes", lambda: self.must("kubectl", "wait", "--for=condition=Ready", "node/n1", "node/n2"))
+        until("the nodes", self.has_ready_nodes)
         apps.listen(self.record)
         apps.start_clients(self.record, lambda: self.members)
 
@@ -247,6 +255,7 @@ class Administrator:
             else:
                 member.set_aside(member.data / "store.away")
                 member.found_with(self.members)
+                member.start(*["--replace-pki"] * self.has_rotated_cas)
         self.heal_members()
 
     def has_uploaded(self, at: float) -> Callable[[], object]:
@@ -338,18 +347,40 @@ class Administrator:
     def rotate_token_key(self) -> None:
         self.heal_members()
         token = self.must("kubectl", "create", "token", "default").strip()
-        first, *others = self.members
-        for step in ("trust", "sign", "retire"):
-            if self.do("quorate", "pki", "rotate", "--token-key", f"--dir={first.data}/pki", step) is None:
+        if all(self.rotate("--token-key", step) for step in ROTATION):
+            self.retired_tokens.append(token)
+
+    def rotate_cas(self) -> None:
+        """A node that misses two steps must join again, and so must a member that has half joined."""
+        if self.joining:
+            return
+        self.heal()
+        for step in ROTATION:
+            if not self.rotate(step):
                 return
-            for member in others:
-                shutil.rmtree(member.data / "pki")
-                shutil.copytree(first.data / "pki", member.data / "pki")
-            for member in self.members:
-                member.stop()
-                member.start()
-                self.expect("commands: a member does not serve with the rotated key", member.serves)
-        self.retired_tokens.append(token)
+            self.expect("commands: a node is not ready after a step of the rotation", self.has_ready_nodes)
+            time.sleep(60)
+
+        self.has_rotated_cas = True
+        token = self.must("quorate", "token", "create").strip()
+        for node in self.nodes.values():
+            node.token = token
+        self.snapshot()
+
+    def rotate(self, *step: str) -> bool:
+        first, *others = self.members
+        if self.do("quorate", "pki", "rotate", f"--dir={first.data}/pki", *step) is None:
+            return False
+        for member in others:
+            shutil.rmtree(member.data / "pki")
+            shutil.copytree(first.data / "pki", member.data / "pki")
+
+        for member in self.members:
+            member.issue_kubeconfig()
+            member.stop()
+            member.start()
+            self.expect("commands: a member does not serve with the rotated key", member.serves)
+        return True
 
     def rotate_seal_keys(self) -> None:
         for member in self.members:
@@ -466,7 +497,7 @@ class Administrator:
 
         self.expect("convergence: the database does not run", has_recovered)
         self.expect("convergence: quorate status fails", lambda: self.must("quorate", "status"), until)
-        self.expect("convergence: a node is not ready", lambda: self.must("kubectl", "wait", "--for=condition=Ready", "node/n1", "node/n2"), until)
+        self.expect("convergence: a node is not ready", self.has_ready_nodes, until)
         self.pry()
 
 

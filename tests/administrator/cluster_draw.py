@@ -41,7 +41,7 @@ class Drawing:
         return self.pick([*changes, *changes, "recover", "recover", "start_former_members"])
 
     def keys(self) -> str:
-        return self.pick(["rotate_token_key", "rotate_token_key", "rotate_seal_keys", "rotate_recovery_key"])
+        return self.pick(["rotate_token_key", "rotate_token_key", "rotate_cas", "rotate_seal_keys", "rotate_recovery_key"])
 
     def volumes(self) -> str:
         return self.pick([self.hesitantly("move")] * 3 + ["back_up", "back_up\nlose_node", self.hesitantly("recover_volumes")])

@@ -81,11 +81,11 @@ class Member:
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
-    def start(self) -> None:
+    def start(self, *once: str) -> None:
         if not self.is_running():
             initial = [f"--initial-members={self.initial}"] if self.initial else []
             initial += ["--join"] * self.joins
-            self.process = commands.spawn(f"{self.name}.log", self.program, "server", *self.flags, *initial, append=True)
+            self.process = commands.spawn(f"{self.name}.log", self.program, "server", *self.flags, *initial, *once, append=True)
 
     def found_with(self, members: list[Self]) -> None:
         """For the start after a restore or a recovery."""
@@ -100,10 +100,14 @@ class Member:
             self.process.send_signal(how)
             self.process.wait(120)
 
+    def issue_kubeconfig(self) -> None:
+        write_private(self.kubeconfig, run(self.program, "kubeconfig", f"--pki-dir={self.data}/pki", f"--server=https://{self.address}"))
+        vars(self).pop("api", None)
+
     @cached_property
     def api(self) -> Api:
         if not self.kubeconfig.exists():
-            run(self.program, "kubeconfig", f"--pki-dir={self.data}/pki", f"--server=https://{self.address}", f"--out={self.kubeconfig}")
+            self.issue_kubeconfig()
         return Api.from_kubeconfig(self.kubeconfig.read_text(), 5, strict=False)
 
     def serves(self) -> bool:
@@ -138,7 +142,8 @@ def found_cluster(program: str) -> list[Member]:
 class Node(Machine):
     def __init__(self, number: int, program: str, members: list[Member], token: str) -> None:
         super().__init__(number, program)
-        join = ["--join", ",".join(it.address for it in members), "--token", token]
+        join = ["--join", ",".join(it.address for it in members)]
+        self.token = token
         self.words = ["node", *join, *self.common_flags(), f"--node-address={self.addresses[0]}", "--kubelet-paths=false"]
         self.is_connected = True
 
@@ -147,7 +152,7 @@ class Node(Machine):
 
     def power_on(self) -> None:
         if not self.is_running():
-            self.spawn(*self.words)
+            self.spawn(*self.words, "--token", self.token)
 
     def connect(self, is_connected: bool) -> None:
         run("ip", "link", "set", self.name, *(["master", "lan"] if is_connected else ["nomaster"]))

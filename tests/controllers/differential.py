@@ -46,7 +46,11 @@ class Run:
 
     def settle(self, step: Step) -> None:
         seen, since, found = None, 0.0, None
+        is_nudged = False
         while True:
+            for side in self.sides:
+                side.expect_alive()
+
             changes = [side.changes[self.namespace] for side in self.sides]
             if changes != seen:
                 seen, since, found = changes, time.monotonic(), None
@@ -56,6 +60,9 @@ class Run:
                 found = self.compare() + [f"{side.name} has not reacted" for side in self.sides if not step.is_done(side, self.namespace)]
             if found == []:
                 return
+            if found and not is_nudged:
+                self.sides[1].nudge(self.namespace, str(len(self.titles)))
+                is_nudged = True
             if found and silence >= PATIENCE:
                 raise Differs(*found)
             time.sleep(0.1)

@@ -100,12 +100,14 @@ class Generator:
         self.workloads: dict[str, str] = {}
         #: Deployments whose surge upstream would fill with pods if they were scaled during a rollout.
         self.unscalable: set[str] = set()
+        self.containers: dict[str, Object] = {}
         self.nodes = list(NODES)
         self.images = (f"v{number}" for number in range(1, STEPS * 2))
 
     def template(self, kind: str, name: str) -> Object:
         place = {"history": "NS"} if kind == "DaemonSet" else {"kubernetes.io/hostname": f"NS-{self.pick(self.nodes)}"}
         container = {"name": "main", "image": "v0", "resources": {"requests": {"cpu": self.pick(["1m"] * 9 + ["1000000"])}}}
+        self.containers[name] = container
         spec: Object = {"nodeSelector": place, "containers": [container]}
         if self.random.random() < 0.3:
             spec["tolerations"] = [{"key": "node.kubernetes.io/not-ready", "effect": "NoExecute", "operator": "Exists", "tolerationSeconds": 0}]
@@ -122,7 +124,8 @@ class Generator:
         spec = {"selector": {"matchLabels": {"app": name}}, "template": template, "revisionHistoryLimit": pick([0, 1, 10, MAX])}
         spec["minReadySeconds"] = pick([0] * 7 + [MAX - 1])
         if kind == "DaemonSet":
-            rolling = pick([{"maxUnavailable": pick([MAX, "100%"])}, {"maxSurge": pick([MAX, "100%"]), "maxUnavailable": 0}])
+            # Upstream allocates memory for as many pods as these allow, and dies of the largest number.
+            rolling = pick([{"maxUnavailable": pick([100000, "100%"])}, {"maxSurge": pick([100000, "100%"]), "maxUnavailable": 0}])
             return spec | {"updateStrategy": pick([{"rollingUpdate": rolling}, {"type": "OnDelete"}])}
 
         spec["replicas"] = pick([0, 1, 2, 3, 4])
@@ -168,7 +171,7 @@ class Generator:
             fail = on_pod("fail", name, lambda side, pod: nodes.report(side, pod, "Failed", False))
             return pick([finish, finish, fail, patch(kind, name, {"spec": pick([{"suspend": True}, {"suspend": False}, {"parallelism": pick([1, 3])}])})])
 
-        container = {"name": "main", "image": pick([next(self.images), next(self.images), "v0", nodes.BAD_IMAGE])}
+        container = self.containers[name] | {"image": pick([next(self.images), next(self.images), "v0", nodes.BAD_IMAGE])}
         edits = [{"template": {"spec": {"containers": [container]}}}] * 3
         edits += [{"replicas": pick([0, 1, 2, 3, 5])}] * 2 * self.can_scale(name)
         edits += [{"paused": pick([True, False])}] * (kind == "Deployment")

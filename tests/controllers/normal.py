@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from side import Object
+from side import NUDGE, Object
 
 TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 UID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -14,7 +14,7 @@ ADDRESS = re.compile(r"10(\.\d+){3}")
 #: They depend on the number of writes, or are allocated at random.
 DROPPED = {
     "managedFields", "resourceVersion", "creationTimestamp", "lastHeartbeatTime", "lastProbeTime", "lastUpdateTime", "podIP", "podIPs", "ip",
-    "clusterIP", "clusterIPs", "podCIDR", "podCIDRs", "endpoints.kubernetes.io/last-change-trigger-time",
+    "clusterIP", "clusterIPs", "podCIDR", "podCIDRs", "endpoints.kubernetes.io/last-change-trigger-time", NUDGE,
 }
 #: Their order has no meaning.
 UNORDERED = {"conditions", "endpoints", "addresses", "notReadyAddresses", "subsets", "taints", "tolerations", "finalizers", "volumesAttached"}
@@ -77,8 +77,10 @@ class Normaliser:
             # Of a ReplicaSet's or Job's pods, which one has stayed is the controller's choice.
             is_anonymous = found["kind"] == "Pod" and "statefulset.kubernetes.io/pod-name" not in found["metadata"].get("labels", {})
             own = self.value(found, names, words, not is_anonymous)
-            if found["kind"] == "EndpointSlice":
+            # Their generation counts the controller's writes.
+            if found["kind"] in ("EndpointSlice", "ReplicaSet"):
                 del own["metadata"]["generation"]
+                own.get("status", {}).pop("observedGeneration", None)
             state.setdefault(f"{found['kind']} {own['metadata']['name']}", []).append(own)
 
         gone = Counter(f"{found['kind']} {self.value(found['metadata']['name'], names, words, False)}" for found in deleted)

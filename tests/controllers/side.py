@@ -1,6 +1,8 @@
 """One of the two control planes, with a cache of its objects. Both have Quorate's API server, which `make diff-api` judges."""
 
 import json
+import re
+import subprocess
 import threading
 from collections import defaultdict
 from contextlib import closing
@@ -28,6 +30,8 @@ WATCHED = {kind: version for version, kinds in VERSIONS.items() for kind in kind
 VERSION_OF = WATCHED | {"Namespace": "v1", "ServiceAccount": "v1", "CSIDriver": "storage.k8s.io/v1", "StorageClass": "storage.k8s.io/v1"}
 #: Nodes send no heartbeats. They fail by their status.
 GRACE_PERIOD = "--node-monitor-grace-period=24h"
+#: An annotation that only wakes an object's controller.
+NUDGE = "example.com/nudge"
 FAST = ["--kube-api-qps=1000", "--kube-api-burst=1000", "--leader-elect=false", "--secure-port=0"]
 
 until = Waiter(180, tolerate=(OSError, LookupError, AssertionError))
@@ -52,13 +56,14 @@ class Side:
         self.name = name
         kubeconfig = Path(f"{name}.kubeconfig")
         flags = [f"--data-dir={name}", f"--listen=127.0.0.1:{port}", f"--kubeconfig={kubeconfig}", "--runtime=none", "--cluster-cidr=10.128.0.0/9"]
-        commands.spawn(f"{name}.log", quorate, "up", *flags, "--without=controllers,scheduler" if upstream else GRACE_PERIOD)
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.spawn(f"{name}.log", quorate, "up", *flags, "--without=controllers,scheduler" if upstream else GRACE_PERIOD)
         self.api = until(f"the kubeconfig of {name}", lambda: Api.from_kubeconfig(kubeconfig.read_text(), 60))
         until(f"the API of {name}", lambda: self.api.call("GET", path("Namespace", name="default")))
         if upstream:
             timers = [GRACE_PERIOD, "--node-startup-grace-period=24h", "--node-monitor-period=1s", "--horizontal-pod-autoscaler-sync-period=1s"]
-            commands.spawn("controllers.log", upstream / "kube-controller-manager", f"--kubeconfig={kubeconfig}", *FAST, *timers)
-            commands.spawn("scheduler.log", upstream / "kube-scheduler", f"--kubeconfig={kubeconfig}", *FAST)
+            self.spawn("controllers.log", upstream / "kube-controller-manager", f"--kubeconfig={kubeconfig}", *FAST, *timers)
+            self.spawn("scheduler.log", upstream / "kube-scheduler", f"--kubeconfig={kubeconfig}", *FAST)
 
         self.lock = threading.Lock()
         self.connections = threading.local()
@@ -68,6 +73,16 @@ class Side:
         self.changes: dict[str, int] = defaultdict(int)
         for kind in WATCHED:
             threading.Thread(target=self.watch, args=[kind], daemon=True).start()
+
+    def spawn(self, log: str, *words: object) -> None:
+        self.processes[log] = commands.spawn(log, *words)
+
+    def expect_alive(self) -> None:
+        for log, process in self.processes.items():
+            if process.poll() is not None:
+                text = Path(log).read_text()
+                cause = re.search("^(panic|fatal error).*", text, re.MULTILINE | re.DOTALL)
+                raise SystemExit(f"{log} ends with status {process.returncode}:\n{cause[0][:5000] if cause else text[-3000:]}")
 
     def watch(self, kind: str) -> None:
         version = "0"
@@ -93,6 +108,12 @@ class Side:
 
     def all(self, kind: str, namespace: str) -> list[Object]:
         return [found for found in self.snapshot(namespace)[0] if found["kind"] == kind]
+
+    def nudge(self, namespace: str, mark: str) -> None:
+        """Upstream leaves what it derives from these kinds outdated until they change; see docs/compatibility.md."""
+        for kind in ("DaemonSet", "PodDisruptionBudget", "Service", "PersistentVolumeClaim"):
+            for found in self.all(kind, namespace):
+                self.request("PATCH", path(kind, namespace, found["metadata"]["name"]), {"metadata": {"annotations": {NUDGE: mark}}})
 
     def request(self, method: str, target: str, body: object = None) -> int:
         """Returns the status code, which is part of what is compared. Each thread keeps its connection."""

@@ -82,7 +82,7 @@ fn plan<K: Cached>(cache: &Cache, key: &ObjectKey, finalizer: &str, is_used: fn(
 }
 
 fn claim_is_used(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
-    !cache.pods.select(claim.namespace(), |pod| uses(pod, claim)).is_empty()
+    !cache.pods_of_claim(&claim.key(), |pod| uses(pod, claim)).is_empty()
 }
 
 /// Only a pod on a node counts. One that has shut down lets go of its ephemeral claims, for it may be waiting for them.

@@ -127,9 +127,12 @@ fn keep<O: Projected>(
             history.actions.push(create(owner, &history, data, newest.saturating_add(1)));
         }
     }
-    let idle: Vec<_> = own.iter().filter(|own| own.name() != history.name && !in_use(own)).collect();
+    own.retain(|revision| revision.name() != history.name);
+    let idle: Vec<_> = own.iter().filter(|revision| !in_use(revision)).collect();
     let limit = usize::try_from(owner.limit.unwrap_or(DEFAULT_LIMIT)).unwrap_or(0);
-    let surplus = idle.len().saturating_sub(limit);
+    // As upstream, revisions in use count against the limit of a DaemonSet, but not against that of a StatefulSet.
+    let counted = if matches!(owner.kind, Kind::DaemonSet) { own.len() } else { idle.len() };
+    let surplus = counted.saturating_sub(limit);
     history.actions.extend(
         idle.into_iter()
             .take(surplus)

@@ -33,7 +33,7 @@ struct Observed {
     set: Arc<StatefulSet>,
     pods: Vec<Arc<Pod>>,
     revisions: Vec<Arc<ControllerRevision>>,
-    /// Names of the volume claims of the namespace.
+    /// Names of the volume claims that may be the set's.
     claims: BTreeSet<String>,
 }
 
@@ -116,16 +116,19 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let mut pods = pass.cache.pods.claimable(&*set, |pod| selector.matches(pod.labels()));
     pods.retain(|pod| identity::ordinal(&set, pod).is_some());
     let revisions = pass.cache.revisions.select(set.namespace(), |_| true);
-    let claims = pass.cache.claims.select(set.namespace(), |_| true);
-    let claims = claims.iter().map(|own| own.name().to_owned()).collect();
+    let stems = set.spec.volume_claim_templates.iter().map(|template| identity::claim_name(template, set.name()));
+    let claims = stems.flat_map(|stem| pass.cache.claims.prefixed(set.namespace(), &format!("{stem}-")));
+    let claims = claims.map(|own| own.name().to_owned()).collect();
     Some(Observed { set, pods, revisions, claims })
 }
 
 fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let set = observed.set.as_ref();
-    // Its history goes, or is left to its successor: what it wrote now would be found beside that.
+    // Its history goes, or is left to its successor: a revision written now would be found beside that.
     if set.is_deleting() {
-        return Plan::nothing();
+        let pods = observed.pods.iter().filter(|pod| pod.is_controlled_by(set.uid())).cloned().collect();
+        let row = Row::new(observed, set.status.update_revision.clone(), pods, now);
+        return Plan::of(report(&row).into_iter().collect());
     }
     let in_use = |revision: &ControllerRevision| {
         let name = revision.name();
@@ -146,11 +149,7 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     };
     let row = Row::new(observed, history.name, pods, now);
     plan.actions.extend(order::steps(&row));
-    let status = status(&row);
-    if status != set.status {
-        let target = Target::namespaced(Kind::StatefulSet.resource(), set.namespace(), set.name());
-        plan.actions.push(Action::merge_status(target, patch(set, &status)));
-    }
+    plan.actions.extend(report(&row));
     look_when_available(&mut plan, row.seats.values(), set.spec.min_ready_seconds, now);
     plan
 }
@@ -194,6 +193,13 @@ fn wanted(set: &StatefulSet) -> Range<i32> {
 
 fn revision_of(pod: &Pod) -> &str {
     pod.labels().get(HASH_LABEL).map_or("", String::as_str)
+}
+
+/// Writes the status if it has changed.
+fn report(row: &Row<'_>) -> Option<Action> {
+    let status = status(row);
+    let target = Target::namespaced(Kind::StatefulSet.resource(), row.set.namespace(), row.set.name());
+    (status != row.set.status).then(|| Action::merge_status(target, patch(row.set, &status)))
 }
 
 fn status(row: &Row<'_>) -> StatefulSetStatus {

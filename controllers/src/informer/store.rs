@@ -1,4 +1,4 @@
-//! The objects of one kind, with indexes by owner, by node and by labels.
+//! The objects of one kind, with indexes by owner, by node, by labels and by links.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use quorate_api::name::ObjectKey;
 use quorate_reflector::Event;
 use tokio::sync::watch;
 
-use super::Write;
+use super::{Link, Write};
 use crate::objects::Projected;
 
 /// How many objects a new one is compared with to share equal parts: its earlier version and those before it by name.
@@ -24,6 +24,7 @@ pub(crate) struct Store<K> {
     progress: watch::Sender<Progress>,
     /// Empty for an object without a node.
     node_of: fn(&K) -> &str,
+    links_of: fn(&K) -> Vec<Link>,
     share: Option<Share<K>>,
     indexes_labels: bool,
     indexes_owners: bool,
@@ -35,6 +36,7 @@ struct State<K> {
     /// By the uid of the controlling owner, which is empty for none.
     by_owner: Index<K>,
     by_node: Index<K>,
+    by_link: BTreeMap<Link, BTreeSet<Arc<ObjectKey>>>,
     /// By namespace, then by the whole set of labels, which the replicas of a workload share.
     by_labels: BTreeMap<String, BTreeMap<Labels, BTreeSet<Arc<ObjectKey>>>>,
 }
@@ -77,12 +79,13 @@ pub(crate) enum Effect {
 
 impl<K> Default for Store<K> {
     fn default() -> Self {
-        let (objects, by_owner, by_node, by_labels) = Default::default();
-        let state = RwLock::new(State { objects, by_owner, by_node, by_labels });
+        let (objects, by_owner, by_node, by_link, by_labels) = Default::default();
+        let state = RwLock::new(State { objects, by_owner, by_node, by_link, by_labels });
         Self {
             state,
             progress: watch::Sender::default(),
             node_of: |_| "",
+            links_of: |_| Vec::new(),
             share: None,
             indexes_labels: false,
             indexes_owners: true,
@@ -93,6 +96,10 @@ impl<K> Default for Store<K> {
 impl<K: Projected> Store<K> {
     pub(super) fn indexed_by_node(self, node_of: fn(&K) -> &str) -> Self {
         Self { node_of, ..self }
+    }
+
+    pub(super) fn indexed_by_links(self, links_of: fn(&K) -> Vec<Link>) -> Self {
+        Self { links_of, ..self }
     }
 
     pub(super) fn indexed_by_labels(self, indexes_labels: bool) -> Self {
@@ -128,6 +135,13 @@ impl<K: Projected> Store<K> {
         within(&self.read().objects, namespace).filter(|object| wanted(object)).cloned().collect()
     }
 
+    /// The objects of a namespace whose names begin with `prefix`, by name.
+    pub(crate) fn prefixed(&self, namespace: &str, prefix: &str) -> Vec<Arc<K>> {
+        let state = self.read();
+        let from = state.objects.range(ObjectKey::namespaced(namespace, prefix)..).map(|(_, object)| object);
+        from.take_while(|own| own.namespace() == namespace && own.name().starts_with(prefix)).cloned().collect()
+    }
+
     /// The objects of a namespace whose labels `wanted` accepts, by name. Only for the kinds that the cache indexes by labels.
     pub(crate) fn labelled(&self, namespace: &str, wanted: impl Fn(&Labels) -> bool) -> Vec<Arc<K>> {
         let state = self.read();
@@ -157,6 +171,12 @@ impl<K: Projected> Store<K> {
     /// The objects on a node, by namespace and name. Only for the kinds that the cache indexes by node.
     pub(crate) fn on_node(&self, node: &str) -> Vec<Arc<K>> {
         self.read().by_node.get(node).into_iter().flat_map(Objects::values).cloned().collect()
+    }
+
+    /// The objects with this link, by namespace and name. Only for the kinds that the cache indexes by links.
+    pub(crate) fn linked(&self, link: &Link) -> Vec<Arc<K>> {
+        let state = self.read();
+        state.by_link.get(link).into_iter().flatten().filter_map(|key| state.objects.get(key)).cloned().collect()
     }
 
     /// Applies an event of the watch.
@@ -224,6 +244,7 @@ impl<K: Projected> Store<K> {
             reindex(&mut state.by_owner, &shared, owners, new.as_ref());
         }
         reindex(&mut state.by_node, &shared, nodes, new.as_ref());
+        state.relink(&shared, states.map(|object| object.map_or_default(self.links_of)));
         if self.indexes_labels {
             state.relabel(&shared, states.map(|object| object.map(K::labels)));
         }
@@ -275,6 +296,20 @@ impl<K> State<K> {
                 (shared, None)
             }
             (Entry::Vacant(free), None) => (free.into_key(), None),
+        }
+    }
+
+    fn relink(&mut self, key: &Arc<ObjectKey>, [before, after]: [Vec<Link>; 2]) {
+        if before == after {
+            return;
+        }
+        for link in before {
+            if self.by_link.get_mut(&link).is_some_and(|keys| keys.remove(key) && keys.is_empty()) {
+                self.by_link.remove(&link);
+            }
+        }
+        for link in after {
+            self.by_link.entry(link).or_default().insert(Arc::clone(key));
         }
     }
 

@@ -122,3 +122,36 @@ fn what_no_watch_tells_of_is_not_waited_for() {
     assert!(is_watched(Kind::Lease, &named("kube-node-lease", "n")) && !is_watched(Kind::Lease, &named("a", "n")));
     assert!(!is_watched(Kind::Secret, &named("kube-system", "bootstrap-token-a")));
 }
+
+#[test]
+fn the_pods_of_a_claim_follow_their_volumes() {
+    let cache = Cache::default();
+    let put = |name: &str, claims: &[&str]| {
+        let mut pod = replica(name, "", "");
+        pod["spec"]["volumes"] =
+            claims.iter().map(|claim| json!({"name": "v", "persistentVolumeClaim": {"claimName": claim}})).collect();
+        cache.pods.put(from_value(pod).unwrap());
+    };
+    let users =
+        |namespace: &str, claim: &str| names(cache.pods_of_claim(&ObjectKey::namespaced(namespace, claim), |_| true));
+    put("p", &["x", "x"]);
+    put("q", &["x", "y"]);
+    put("r", &[]);
+    assert_eq!([users("a", "x"), users("a", "y"), users("b", "x")], ["pq", "q", ""]);
+
+    // A pod of the same name, whose predecessor's deletion the watch has missed.
+    put("q", &["y", "z"]);
+    assert_eq!([users("a", "x"), users("a", "y"), users("a", "z")], ["p", "q", "q"]);
+    cache.pods.remove(&ObjectKey::namespaced("a", "p"), 0);
+    assert_eq!(users("a", "x"), "");
+}
+
+#[test]
+fn a_prefix_is_one_range() {
+    let cache = Cache::default();
+    for name in ["db", "db-0", "db-1", "db2-0", "web"] {
+        cache.pods.put(pod(name, "1"));
+    }
+    assert_eq!(names(cache.pods.prefixed("a", "db-")), "db-0db-1");
+    assert_eq!(names(cache.pods.prefixed("", "db-")), "");
+}

@@ -57,7 +57,9 @@ pub(super) fn steps(observed: &Observed, seats: &[Seat], hash: &str, now: Timest
         } else {
             delete.extend(running.iter().skip(1).map(|pod| pod.name().to_owned()));
         }
-        if seat.wanted && seat.pods.is_empty() {
+        // With surge, a node has room for a new pod beside one that terminates.
+        let is_vacant = if surge { living.is_empty() } else { seat.pods.is_empty() };
+        if seat.wanted && is_vacant {
             create.push(seat.node.clone());
         }
     }

@@ -213,3 +213,30 @@ fn a_template_s_limit_on_a_built_in_toleration_does_not_reach_the_pod() {
     let tolerations = scene.0.list("pods")[0]["spec"]["tolerations"].as_array().unwrap();
     assert_eq!(tolerations.iter().filter(|own| own["key"] == forever["key"]).collect::<Vec<_>>(), [&forever]);
 }
+
+#[test]
+fn only_with_surge_does_a_pod_come_beside_one_that_terminates() {
+    for (strategy, count) in [(rolling(0, 1), 1), (rolling(1, 0), 2)] {
+        let mut scene = Scene::new(&strategy, 1);
+        scene.settle();
+        let first = scene.0.read::<Pod>("pods")[0].name().to_owned();
+        scene.0.delete(&Address::new("", "pods", "a", &first), &json!({})).unwrap();
+        scene.pass();
+        scene.pass();
+        assert_eq!(scene.nodes_of_pods().len(), count, "{strategy}");
+    }
+}
+
+#[test]
+fn a_revision_in_use_stays_and_counts_against_the_limit() {
+    let mut scene = Scene::new(&json!({"type": "OnDelete"}), 1);
+    scene.change(&json!({"spec": {"revisionHistoryLimit": 1}}));
+    for tag in ["0", "1", "2"] {
+        scene.change(&image(tag));
+        scene.settle();
+    }
+    let mut numbers: Vec<i64> =
+        scene.0.read::<ControllerRevision>("controllerrevisions").iter().map(|own| own.revision).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, [1, 3]);
+}

@@ -185,3 +185,17 @@ fn a_terminating_pod_counts_while_it_is_ready() {
     let status = &scene.0.list("statefulsets")[0]["status"];
     assert_eq!(["readyReplicas", "availableReplicas", "currentReplicas"].map(|field| &status[field]), [2, 2, 1]);
 }
+
+#[test]
+fn a_set_that_is_being_deleted_still_counts_its_pods() {
+    let mut scene = Scene::new(2, "Parallel", 0);
+    scene.settle();
+    scene
+        .0
+        .delete(&Address::new("apps", "statefulsets", "a", "db"), &json!({"propagationPolicy": "Foreground"}))
+        .unwrap();
+    scene.0.delete(&Address::new("", "pods", "a", "db-1"), &json!({"gracePeriodSeconds": 0})).unwrap();
+    scene.settle();
+    assert_eq!(scene.pods(), named(&[("db-0", "i:0")]));
+    assert_eq!(scene.0.list("statefulsets")[0]["status"]["readyReplicas"], 1);
+}

@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 
 use super::{target, warning};
 use crate::control_loop::{Controller, Pass, PassError, Pure};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::persistent::{CsiSource, PersistentVolume, VolumeAttachment};
 use crate::objects::{Node, Pod, Projected};
@@ -72,6 +72,13 @@ fn key_of(volume: &PersistentVolume) -> Option<ObjectKey> {
     volume.spec.csi.as_ref().map(|csi| ObjectKey::cluster(unique_name(csi)))
 }
 
+fn volumes_of(cache: &Cache, key: &ObjectKey) -> Vec<Arc<PersistentVolume>> {
+    let Some((driver, handle)) = key.name.strip_prefix(NAME_PREFIX).and_then(|name| name.split_once('^')) else {
+        return Vec::new();
+    };
+    cache.volumes.linked(&Link::Disk { driver: driver.to_owned(), handle: handle.to_owned() })
+}
+
 /// By node: the pods that need the volume attached, each with the PersistentVolume that it uses.
 type Users<'a> = BTreeMap<String, Vec<(Arc<Pod>, &'a PersistentVolume)>>;
 
@@ -84,7 +91,7 @@ fn add_users<'a>(cache: &Cache, volume: &'a PersistentVolume, csi: &CsiSource, u
     else {
         return;
     };
-    for pod in cache.pods.select(claim.namespace(), |pod| !pod.is_finished() && pod.uses(&*claim)) {
+    for pod in cache.pods_of_claim(&claim.key(), |pod| !pod.is_finished() && pod.uses(&*claim)) {
         let node = cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name));
         if node.is_some_and(|node| is_managed(&node)) {
             users.entry(pod.spec.node_name.clone()).or_default().push((pod, volume));
@@ -147,17 +154,14 @@ impl AttachDetach {
         let mut unneeded = self.unneeded.lock().unwrap_or_else(PoisonError::into_inner);
         let before = unneeded.remove(&key.name).unwrap_or_default();
         let (cache, mut plan) = (&pass.cache, Plan::nothing());
-        let mut volumes = cache.volumes.all();
-        let wanted = key.name.strip_prefix(NAME_PREFIX).and_then(|name| name.split_once('^'));
-        volumes
-            .retain(|own| own.spec.csi.as_ref().is_some_and(|csi| wanted == Some((&csi.driver, &csi.volume_handle))));
+        let volumes = volumes_of(cache, key);
         let Some(csi) = volumes.first().and_then(|volume| volume.spec.csi.as_ref()) else { return plan };
         let (mut users, now) = (Users::new(), pass.grace.now(pass.now));
         for volume in &volumes {
             add_users(cache, volume, csi, &mut users);
         }
-        let mut present = cache.attachments.all();
-        present.retain(|own| volumes.iter().any(|volume| own.spec.source.persistent_volume_name == volume.name()));
+        let links = volumes.iter().map(|volume| Link::Volume(volume.name().to_owned()));
+        let present: Vec<_> = links.flat_map(|link| cache.attachments.linked(&link)).collect();
         for attachment in present.iter().filter(|own| !own.is_deleting()) {
             let name = &attachment.spec.node_name;
             // An attachment under another name is not this controller's to delete.
@@ -279,8 +283,7 @@ impl Controller for AttachDetach {
     }
 
     fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
-        let volume = cache.volumes.all().into_iter().find(|volume| key_of(volume).as_ref() == Some(key))?;
-        cache.reference(Kind::PersistentVolume, &volume.key())
+        cache.reference(Kind::PersistentVolume, &volumes_of(cache, key).first()?.key())
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{BOUND_BY_CONTROLLER, LOCAL_PROVISIONER, at_uid, at_version, normal, target, warning};
 use crate::builtin::{reference, selector_of};
 use crate::control_loop::Pure;
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::Projected;
 use crate::objects::persistent::{
@@ -40,20 +40,22 @@ pub(crate) fn controller() -> Pure {
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-    let claims = |wanted: &dyn Fn(&PersistentVolumeClaim) -> bool| -> Vec<ObjectKey> {
-        cache.claims.all().iter().filter(|claim| wanted(claim)).map(|claim| claim.key()).collect()
-    };
+    let claims = |link: Link| cache.claims.linked(&link).into_iter().map(|claim| claim.key());
     match change {
         Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
-        Change::PersistentVolume(delta) => claims(&|claim| {
-            let is_free = |volume: &PersistentVolume| {
-                volume.spec.claim_ref.is_none() && volume.class() == claim.class().unwrap_or_default()
-            };
-            claim.spec.volume_name == delta.key.name
-                || (claim.spec.volume_name.is_empty() && delta.states().any(|own| is_free(own) || own.is_for(claim)))
-        }),
+        Change::PersistentVolume(delta) => {
+            let mut keys: Vec<ObjectKey> = claims(Link::Volume(delta.key.name.clone())).collect();
+            for volume in delta.states() {
+                match &volume.spec.claim_ref {
+                    Some(claim) => keys.push(claim.key()),
+                    None => keys.extend(claims(Link::Unbound(volume.class().to_owned()))),
+                }
+            }
+            keys
+        }
+        // Claims without a class may wait for a default one.
         Change::StorageClass(delta) => {
-            claims(&|claim| claim.spec.volume_name.is_empty() && claim.class().is_none_or(|own| own == delta.key.name))
+            [&delta.key.name, ""].into_iter().flat_map(|name| claims(Link::Unbound(name.to_owned()))).collect()
         }
         _ => Vec::new(),
     }
@@ -112,17 +114,21 @@ fn other_class(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opti
 /// scheduler chooses among the free ones.
 fn best_match(cache: &Cache, claim: &PersistentVolumeClaim, is_delayed: bool) -> Option<Arc<PersistentVolume>> {
     let selector = claim.spec.selector.as_ref().map(selector_of);
-    let is_free = |volume: &PersistentVolume| {
-        volume.spec.claim_ref.is_none()
-            && volume.status.phase == "Available"
-            && other_class(volume, claim).is_none()
-            && selector.as_ref().is_none_or(|selector| selector.matches(volume.labels()))
+    let is_offered = |volume: &Arc<PersistentVolume>| {
+        volume.status.phase == "Available" && selector.as_ref().is_none_or(|selector| selector.matches(volume.labels()))
     };
+    let mut candidates = cache.volumes.linked(&Link::Claim(claim.key()));
+    candidates.retain(|volume| volume.is_for(claim));
+    if !is_delayed {
+        let free = cache.volumes.linked(&Link::Unbound(claim.class().unwrap_or_default().to_owned()));
+        candidates.extend(free.into_iter().filter(is_offered));
+    }
+
     // Claims that are bound at the same time would all choose the first of equal volumes, and one would get it.
     let rank =
         |volume: &PersistentVolume| BuildHasherDefault::<DefaultHasher>::new().hash_one((claim.uid(), volume.name()));
-    let candidates = cache.volumes.all().into_iter().filter(|own| own.is_for(claim) || (!is_delayed && is_free(own)));
     candidates
+        .into_iter()
         .filter(|volume| mismatch(volume, claim).is_none())
         .min_by_key(|volume| (!volume.is_for(claim), volume.spec.access_modes.len(), volume.bytes(), rank(volume)))
 }

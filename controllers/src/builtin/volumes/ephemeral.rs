@@ -30,9 +30,7 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
     match change {
         Change::Pod(delta) if delta.new.as_deref().is_some_and(has_ephemeral) => vec![delta.key.clone()],
         Change::PersistentVolumeClaim(delta) if delta.new.is_none() => {
-            let wants = |pod: &Pod| has_ephemeral(pod) && pod.claim_keys().any(|key| key == delta.key);
-            let pods = cache.pods.select(delta.key.namespace.as_deref().unwrap_or_default(), wants);
-            pods.iter().map(|pod| pod.key()).collect()
+            cache.pods_of_claim(&delta.key, has_ephemeral).iter().map(|pod| pod.key()).collect()
         }
         _ => Vec::new(),
     }

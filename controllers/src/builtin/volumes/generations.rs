@@ -77,11 +77,10 @@ fn plan_roll_call(pass: &Pass, key: &ObjectKey) -> Plan {
             && other.is_ready()
             && RollCall::of(other.annotations()).is_none_or(|call| call.cluster != cluster)
     };
-    let is_unmarked = |own: &PersistentVolume| {
-        volume::owner(own.annotations()) == Some(&key.name)
-            && newer_generation(cache, own) != volume::newer_generation(own.annotations())
-    };
-    if cache.nodes.all().iter().any(|other| is_awaited(other)) || cache.volumes.all().iter().any(|own| is_unmarked(own))
+    let is_unmarked =
+        |own: &PersistentVolume| newer_generation(cache, own) != volume::newer_generation(own.annotations());
+    if cache.nodes.all().iter().any(|other| is_awaited(other))
+        || cache.volumes.on_node(&key.name).iter().any(|own| is_unmarked(own))
     {
         let mut plan = Plan::nothing();
         plan.look_again_in(ROLL_CALL_POLL);
@@ -123,7 +122,7 @@ pub(super) fn stop_pods(cache: &Cache, volume: &PersistentVolume, plan: &mut Pla
     let Some(claim) = claim.as_deref().filter(|claim| is_refused && volume.is_for(claim)) else { return };
 
     let is_running = |pod: &Pod| pod.is_active() && pod.status.phase == "Running" && pod.uses(claim);
-    for pod in cache.pods.select(claim.namespace(), is_running) {
+    for pod in cache.pods_of_claim(&claim.key(), is_running) {
         plan.actions.push(Action::Delete(Delete::of(target(pod.as_ref()), Some(pod.uid().to_owned()))));
     }
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{BOUND_BY_CONTROLLER, at_version, target, warning};
 use crate::control_loop::Pure;
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::Projected;
 use crate::objects::persistent::{PROVISIONED_BY, PersistentVolume, PersistentVolumeClaim};
@@ -36,10 +36,7 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
             {
                 return Vec::new();
             }
-            let refers = |volume: &PersistentVolume| {
-                volume.spec.claim_ref.as_ref().is_some_and(|own| own.name == delta.key.name && own.key() == delta.key)
-            };
-            cache.volumes.all().iter().filter(|volume| refers(volume)).map(|volume| volume.key()).collect()
+            cache.volumes.linked(&Link::Claim(delta.key.clone())).iter().map(|volume| volume.key()).collect()
         }
         _ => Vec::new(),
     }

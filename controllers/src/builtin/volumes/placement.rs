@@ -194,7 +194,7 @@ fn delete_stranded_pods(cache: &Cache, volume: &PersistentVolume) -> Vec<Action>
     let has_new_owner = matches!(Fill::of(volume.annotations()), Some(Fill::Backup | Fill::Kept));
     let Some(claim) = claim.as_deref().filter(|claim| has_new_owner && volume.is_for(claim)) else { return Vec::new() };
 
-    let stranded = cache.pods.select(claim.namespace(), |pod| {
+    let stranded = cache.pods_of_claim(&claim.key(), |pod| {
         let node = &pod.spec.node_name;
         !node.is_empty() && !is_owned_by(volume, node) && !pod.is_finished() && pod.uses(claim)
     });

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{LOCAL_ACCOUNT, LOCAL_FINALIZER, at_version, claim_name, target, warning};
 use crate::control_loop::{Pass, Pure};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::persistent::{PersistentVolume, StorageClass};
 use crate::objects::{Node, Projected};
@@ -49,8 +49,7 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
             let mut keys: Vec<ObjectKey> =
                 annotations.filter_map(|key| key.strip_prefix(DELETE_PREFIX)).map(ObjectKey::cluster).collect();
             if delta.old.is_none() {
-                let volumes = cache.volumes.all();
-                keys.extend(volumes.iter().filter(|own| node_of(own) == Some(&delta.key.name)).map(|own| own.key()));
+                keys.extend(cache.volumes.on_node(&delta.key.name).iter().map(|own| own.key()));
             }
             keys
         }
@@ -123,7 +122,8 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
 /// The claim of a volume that waits for a copy of `source`.
 fn pending_clone(cache: &Cache, source: &PersistentVolume) -> Option<String> {
     let fill = Some(Fill::Clone(VolumeId::of(source.name(), source.annotations())));
-    cache.volumes.all().iter().find(|own| Fill::of(own.annotations()) == fill).map(|own| claim_name(own))
+    let clones = cache.volumes.linked(&Link::Volume(source.name().to_owned()));
+    clones.iter().find(|own| Fill::of(own.annotations()) == fill).map(|own| claim_name(own))
 }
 
 /// The value of the request.

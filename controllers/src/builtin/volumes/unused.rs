@@ -33,8 +33,9 @@ fn wakes(_cache: &Cache, change: &Change) -> Vec<ObjectKey> {
 }
 
 fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
-    let Some(claim) = pass.cache.claims.get(key).filter(|claim| !claim.is_deleting()) else { return Plan::nothing() };
-    let users = pass.cache.pods.select(claim.namespace(), |pod| !pod.is_finished() && pod.uses(&*claim));
+    let bound = pass.cache.claims.get(key).filter(|claim| claim.status.phase == "Bound" && !claim.is_deleting());
+    let Some(claim) = bound else { return Plan::nothing() };
+    let users = pass.cache.pods_of_claim(key, |pod| !pod.is_finished() && pod.uses(&*claim));
     let (status, reason, message) = if users.is_empty() {
         ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC")
     } else {

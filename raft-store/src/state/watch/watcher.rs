@@ -234,10 +234,6 @@ impl Watcher {
                 }
                 Joined::Behind(Step { events, through, since }) => {
                     self.hub.delivered(since);
-                    #[cfg(feature = "seeded-bugs")]
-                    if crate::bugs::happens(crate::bugs::Bug::UnfilteredEvents) {
-                        return Ok(Some(Batch { revision: through, events }));
-                    }
                     let events = events.into_iter().filter(|event| self.interest.covers(event)).collect();
                     return Ok(Some(Batch { revision: through, events }));
                 }
@@ -280,10 +276,6 @@ impl Served {
     }
 
     pub(crate) fn through(&self) -> Revision {
-        #[cfg(feature = "seeded-bugs")]
-        if crate::bugs::happens(crate::bugs::Bug::EarlyProgress) {
-            return Revision(self.hub.head().0 + 1);
-        }
         // Read before the queue is looked at: all events up to it were queued by then.
         let dispatched = Revision(self.hub.dispatched.load(Ordering::Acquire));
         self.queue.taken_through(dispatched).map_or(self.cursor, |through| through.max(self.cursor))
@@ -325,7 +317,14 @@ impl Hub {
         let queue = Arc::new(Queue::new(live.next_id, interest.clone(), after.max(dispatched)));
         {
             let mut waiting = queue.waiting.lock();
-            waiting.events.extend(missed.into_iter().filter(|event| interest.covers(event)));
+            let is_wanted = |event: &Event| {
+                #[cfg(feature = "seeded-bugs")]
+                if !interest.covers(event) && crate::bugs::happens(crate::bugs::Bug::UnfilteredEvents) {
+                    return true;
+                }
+                interest.covers(event)
+            };
+            waiting.events.extend(missed.into_iter().filter(|event| is_wanted(event)));
             waiting.bytes = waiting.events.iter().map(|event| weight(event)).sum();
         }
         live.index.insert(Arc::clone(&queue));

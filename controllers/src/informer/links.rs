@@ -1,0 +1,53 @@
+//! What pods, claims, volumes and attachments refer to. The cache finds them by that, so one change scans none of the others.
+
+use quorate_api::name::ObjectKey;
+use quorate_api::quorate::volumes::volume::{self, Fill};
+
+use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim, VolumeAttachment};
+use crate::objects::{Pod, Projected};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Link {
+    /// From the pods that mount it, and the volumes that are reserved for it.
+    Claim(ObjectKey),
+    /// From the claims that name it, its attachments, and the volumes that wait for a copy of it.
+    Volume(String),
+    /// From the volumes of a CSI driver's disk.
+    Disk { driver: String, handle: String },
+    /// From the claims and volumes of this class that have no partner.
+    Unbound(String),
+}
+
+pub(super) fn of_pod(pod: &Pod) -> Vec<Link> {
+    pod.claim_keys().map(Link::Claim).collect()
+}
+
+pub(super) fn of_claim(claim: &PersistentVolumeClaim) -> Vec<Link> {
+    match claim.spec.volume_name.as_str() {
+        "" => vec![Link::Unbound(claim.class().unwrap_or_default().to_owned())],
+        name => vec![Link::Volume(name.to_owned())],
+    }
+}
+
+pub(super) fn of_volume(volume: &PersistentVolume) -> Vec<Link> {
+    let mut links = match &volume.spec.claim_ref {
+        Some(claim) => vec![Link::Claim(claim.key())],
+        None => vec![Link::Unbound(volume.class().to_owned())],
+    };
+    if let Some(csi) = &volume.spec.csi {
+        links.push(Link::Disk { driver: csi.driver.clone(), handle: csi.volume_handle.clone() });
+    }
+    if let Some(Fill::Clone(source)) = Fill::of(volume.annotations()) {
+        links.push(Link::Volume(source.name));
+    }
+    links
+}
+
+pub(super) fn of_attachment(attachment: &VolumeAttachment) -> Vec<Link> {
+    vec![Link::Volume(attachment.spec.source.persistent_volume_name.clone())]
+}
+
+/// The node that has a local volume's data.
+pub(super) fn node_of_volume(volume: &PersistentVolume) -> &str {
+    volume::owner(volume.annotations()).map_or("", String::as_str)
+}
