@@ -44,6 +44,9 @@ def report(side: Side, pod: Object, phase: str, is_serving: bool) -> int:
     others = [it for it in pod["status"].get("conditions", []) if it["type"] not in ("ContainersReady", "Ready")]
     address = "10." + ".".join(str(byte) for byte in zlib.crc32(pod["metadata"]["uid"].encode()).to_bytes(4)[:3])
     status = {"phase": phase, "conditions": others + own, "podIP": address, "podIPs": [{"ip": address}]}
+    if phase == "Running":
+        image = pod["spec"]["containers"][0]["image"]
+        status["containerStatuses"] = [{"name": "main", "image": image, "imageID": "", "ready": is_serving, "restartCount": 0, "state": {"running": {}}}]
     return side.request("PATCH", path("Pod", pod["metadata"]["namespace"], pod["metadata"]["name"]) + "/status", {"status": status})
 
 

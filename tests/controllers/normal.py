@@ -39,6 +39,12 @@ def renamings(objects: list[Object]) -> dict[str, str]:
     return names
 
 
+def without_late_revisions(objects: list[Object], known: list[Object]) -> list[Object]:
+    """Upstream creates the revision of a StatefulSet again while that is being deleted; see docs/compatibility.md."""
+    going = {it["metadata"]["uid"] for it in known if it["kind"] == "StatefulSet" and "deletionTimestamp" in it["metadata"]}
+    return [it for it in objects if it["kind"] != "ControllerRevision" or not any(owner["uid"] in going for owner in it["metadata"].get("ownerReferences", []))]
+
+
 class Normaliser:
     """Of one side. A time becomes the number of the step in which it was written, so a time that changes in vain shows."""
 
@@ -65,11 +71,14 @@ class Normaliser:
             return self.step_of(value) if has_times and field != "deletionTimestamp" else "some time"
         if ADDRESS.fullmatch(value):
             return "some address"
+        # A budget names any one of the pods without a controller.
+        value = re.sub("(found no controllers for pod) .*", r"\1", value)
         return UID.sub("uid", names.sub(lambda match: words[match[0]], value)).replace(self.namespace, "NS")
 
     def state(self, objects: list[Object], deleted: list[Object]) -> dict[str, list[Any]]:
         """By kind and name. Objects with generated names share an entry."""
         words = renamings(objects + deleted)
+        objects, deleted = (without_late_revisions(own, objects + deleted) for own in (objects, deleted))
         names = re.compile(r"\b(" + "|".join(map(re.escape, sorted(words, key=len, reverse=True) or ["^$"])) + r")\b")
 
         state: dict[str, list[Any]] = {}

@@ -207,7 +207,7 @@ fn status(set: &DaemonSet, seats: &[Seat], hash: &str, now: Timestamp) -> Daemon
     };
     for seat in seats {
         if !seat.wanted {
-            status.number_misscheduled += i32::from(!seat.pods.is_empty());
+            status.number_misscheduled += i32::from(seat.exists && !seat.pods.is_empty());
             continue;
         }
         status.desired_number_scheduled += 1;

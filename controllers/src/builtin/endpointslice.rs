@@ -50,7 +50,8 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::Pod(delta) => services_of_pod(cache, delta),
         Change::EndpointSlice(delta) => slices::service_of_slice(delta, MANAGER),
         Change::Node(delta) => {
-            let zone = |node: &Option<Arc<Node>>| node.as_ref().and_then(|node| node.zone().cloned());
+            // A node that comes or goes has moved too.
+            let zone = |node: &Option<Arc<Node>>| node.as_ref().map(|node| node.zone().cloned());
             let has_moved = zone(&delta.old) != zone(&delta.new);
             if !has_moved && delta.old.as_deref().map(Node::is_ready) == delta.new.as_deref().map(Node::is_ready) {
                 return Vec::new();
@@ -69,10 +70,18 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
 
 fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let service = pass.cache.services.get(key)?;
-    let pods = pods_of(&pass.cache, &service);
+    let mut pods = pods_of(&pass.cache, &service);
+    let mut zones = BTreeMap::new();
+    pods.retain(|pod| match pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)) {
+        Some(node) => {
+            zones.extend(node.zone().map(|zone| (node.name().to_owned(), zone.clone())));
+            true
+        }
+        // The pods of a deleted Node look ready until they are collected, but nobody reports on them.
+        None => pod.spec.node_name.is_empty() || service.spec.publish_not_ready_addresses,
+    });
+
     let slices = slices::managed_slices(&pass.cache, key, MANAGER);
-    let nodes = pods.iter().filter_map(|pod| pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)));
-    let zones = nodes.filter_map(|node| Some((node.name().to_owned(), node.zone()?.clone()))).collect();
     Some(Observed { service, pods, slices, zones })
 }
 

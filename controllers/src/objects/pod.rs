@@ -150,6 +150,7 @@ pub(crate) struct ContainerStatus {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct ContainerState {
+    pub(crate) running: Option<serde::de::IgnoredAny>,
     pub(crate) terminated: Option<Box<Terminated>>,
 }
 

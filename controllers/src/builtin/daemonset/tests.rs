@@ -240,3 +240,13 @@ fn a_revision_in_use_stays_and_counts_against_the_limit() {
     numbers.sort_unstable();
     assert_eq!(numbers, [1, 3]);
 }
+
+#[test]
+fn the_pod_of_a_deleted_node_is_not_misscheduled() {
+    let mut scene = Scene::new(&rolling(0, 1), 2);
+    scene.settle();
+    scene.0.delete(&Address::new("", "nodes", "", "n0"), &json!({})).unwrap();
+    scene.pass();
+    let status = &scene.0.list("daemonsets")[0]["status"];
+    assert_eq!((&status["desiredNumberScheduled"], &status["numberMisscheduled"]), (&json!(1), &json!(0)));
+}

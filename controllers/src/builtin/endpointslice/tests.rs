@@ -150,3 +150,28 @@ fn without_selector_there_is_nothing_to_do() {
     own.spec.selector.clear();
     assert!(run(&observed(Arc::new(own), Vec::new(), Vec::new())).is_empty());
 }
+
+#[test]
+fn the_pods_of_a_deleted_node_leave_at_once_unless_all_addresses_are_published() {
+    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::namespaced("a", "web"));
+    let pass = Pass {
+        cache: Arc::clone(&cache),
+        now: jiff::Timestamp::UNIX_EPOCH,
+        last_failure: None,
+        grace: crate::grace::Grace::default(),
+    };
+    let count = || observe(&pass, &key).unwrap().pods.len();
+    let mut web = Arc::unwrap_or_clone(service(&http()));
+    cache.services.put(web.clone());
+    cache.pods.put(Arc::unwrap_or_clone(pod(1, true)));
+    cache.nodes.put(serde_json::from_value(json!({"metadata": {"name": "n1"}})).unwrap());
+    assert_eq!(count(), 1);
+
+    let deleted = Change::Node(cache.nodes.remove(&ObjectKey::cluster("n1"), 0));
+    assert_eq!(wakes(&cache, &deleted), std::slice::from_ref(&key));
+    assert_eq!(count(), 0);
+
+    web.spec.publish_not_ready_addresses = true;
+    cache.services.put(web);
+    assert_eq!(count(), 1);
+}

@@ -7,7 +7,7 @@ use serde_json::{Value, from_value, json};
 
 use super::attach::AttachDetach;
 use super::default_class::DefaultClass;
-use super::{binder, generations, lifecycle, placement, reclaim};
+use super::{binder, generations, lifecycle, placement, reclaim, unused};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::Cache;
 use crate::plan::{Action, Plan};
@@ -363,4 +363,28 @@ fn an_older_directory_goes_to_the_trash_unless_a_move_may_return_to_it() {
     assert_eq!(planned("backup", None), [""; 0]);
     assert_eq!(planned("done", Some("1970-01-01T00:01:00Z")), [""; 0]);
     assert_eq!(planned("done", None), ["patch old"]);
+}
+
+#[test]
+fn a_bound_claim_is_unused_once_no_container_runs_in_its_terminating_pod() {
+    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::namespaced("a", "c"));
+    let reason = |phase: &str, state: &str| {
+        cache
+            .claims
+            .put(from_value(json!({"metadata": {"name": "c", "namespace": "a"}, "status": {"phase": phase}})).unwrap());
+        let pod = json!({
+            "metadata": {"name": "p", "namespace": "a", "deletionTimestamp": "2026-01-01T00:00:00Z"},
+            "spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]},
+            "status": {"containerStatuses": [{"name": "c", "state": {state: {}}}]},
+        });
+        cache.pods.put(from_value(pod).unwrap());
+
+        match (unused::controller().plan)(&pass(&cache, 0), &key).actions.pop() {
+            Some(Action::Patch(patch)) => patch.body["status"]["conditions"][0]["reason"].clone(),
+            _ => Value::Null,
+        }
+    };
+    assert_eq!(reason("Pending", "running"), Value::Null);
+    assert_eq!(reason("Bound", "running"), "PodUsingPVC");
+    assert_eq!(reason("Bound", "waiting"), "NoPodsUsingPVC");
 }

@@ -7,7 +7,7 @@ use super::{at_uid, target};
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
-use crate::objects::{Condition, Projected, condition};
+use crate::objects::{Condition, Pod, Projected, condition};
 use crate::plan::{Action, Patch, PatchKind, Plan};
 
 pub(crate) fn controller() -> Pure {
@@ -21,11 +21,17 @@ pub(crate) fn controller() -> Pure {
     }
 }
 
+/// A pod that is being deleted starts no further container.
+fn has_ended(pod: &Pod) -> bool {
+    let mut containers = pod.status.init_container_statuses.iter().chain(&pod.status.container_statuses);
+    pod.is_finished() || (pod.is_deleting() && containers.all(|container| container.state.running.is_none()))
+}
+
 fn wakes(_cache: &Cache, change: &Change) -> Vec<ObjectKey> {
     match change {
         Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
         Change::Pod(delta) => match (&delta.old, &delta.new) {
-            (Some(old), Some(new)) if old.uid() == new.uid() && old.is_finished() == new.is_finished() => Vec::new(),
+            (Some(old), Some(new)) if old.uid() == new.uid() && has_ended(old) == has_ended(new) => Vec::new(),
             _ => delta.states().flat_map(|pod| pod.claim_keys()).collect(),
         },
         _ => Vec::new(),
@@ -35,7 +41,7 @@ fn wakes(_cache: &Cache, change: &Change) -> Vec<ObjectKey> {
 fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let bound = pass.cache.claims.get(key).filter(|claim| claim.status.phase == "Bound" && !claim.is_deleting());
     let Some(claim) = bound else { return Plan::nothing() };
-    let users = pass.cache.pods_of_claim(key, |pod| !pod.is_finished() && pod.uses(&*claim));
+    let users = pass.cache.pods_of_claim(key, |pod| !has_ended(pod) && pod.uses(&*claim));
     let (status, reason, message) = if users.is_empty() {
         ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC")
     } else {

@@ -122,10 +122,6 @@ impl One {
 
 /// A watch that waits for the future is served up to the present.
 pub(super) fn through(etcd: &Etcd, served: &Served) -> i64 {
-    #[cfg(feature = "seeded-bugs")]
-    if crate::bugs::happens(crate::bugs::Bug::EarlyProgress) {
-        return etcd.head() + 1;
-    }
     signed(served.through().0).min(etcd.head())
 }
 

@@ -44,6 +44,8 @@ pub(super) async fn tell(etcd: Etcd, watches: Vec<Watch>, out: Answers) {
         let behind = held.extract_if(.., |(_, one)| through(&etcd, &one.served) < told);
         others.extend(behind.map(|(watch, _)| watch));
         if others.is_empty() {
+            #[cfg(feature = "seeded-bugs")]
+            let told = told + i64::from(crate::bugs::happens(crate::bugs::Bug::EarlyProgress));
             out.send(Ok(answers::progress(etcd.header(told), NO_WATCH))).await.ok();
             return;
         }
