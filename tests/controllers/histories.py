@@ -79,6 +79,10 @@ def set_ready(node: str, is_ready: bool) -> Step:
         return len(taints) == (0 if is_ready else 2)
 
     def act(side: Side, namespace: str) -> int:
+        if not is_ready:
+            # Only upstream evicts them; see docs/compatibility.md.
+            for phase in ("Succeeded", "Failed"):
+                side.request("DELETE", f"{path('Pod', namespace)}?fieldSelector=status.phase={phase},spec.nodeName={namespace}-{node}")
         return side.request("PATCH", path("Node", name=f"{namespace}-{node}") + "/status", {"status": nodes.node_status(is_ready)})
 
     return Step(f"node {node} {'returns' if is_ready else 'fails'}", act, is_done=has_taints)

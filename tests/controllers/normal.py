@@ -60,6 +60,8 @@ class Normaliser:
         if isinstance(value, dict):
             # The scheduler's message counts the nodes of all histories.
             dropped = DROPPED | {"message"} if value.get("reason") == "Unschedulable" else DROPPED
+            # Whether a claim is seen as unused between a pod and its successor is a race.
+            dropped = dropped | {"lastTransitionTime"} if value.get("type") == "Unused" else dropped
             kept = {key: self.value(own, names, words, has_times, key) for key, own in value.items() if key not in dropped}
             return {key: own for key, own in kept.items() if (key, own) != ("annotations", {})}
         if isinstance(value, list):

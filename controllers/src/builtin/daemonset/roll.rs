@@ -55,16 +55,21 @@ fn in_place(set: &DaemonSet, seats: &[Seat], hash: &str, bounds: Bounds, now: Ti
     let mut steps = Steps::default();
     let mut candidates = Vec::new();
     let mut missing = 0;
-    for seat in seats.iter().filter(|seat| seat.wanted) {
-        match pair(seat, hash) {
-            (None, Some(old)) if available(old) => candidates.push(old.name().to_owned()),
-            (None, Some(old)) => {
-                missing += 1;
-                steps.delete.push(old.name().to_owned());
+    for seat in seats.iter().filter(|seat| seat.tolerated) {
+        let is_served = match pair(seat, hash) {
+            (None, Some(old)) if available(old) => {
+                candidates.push(old.name().to_owned());
+                true
             }
-            (Some(new), None) => missing += usize::from(!available(new)),
-            (None, None) | (Some(_), Some(_)) => missing += 1,
-        }
+            (None, Some(old)) => {
+                steps.delete.push(old.name().to_owned());
+                false
+            }
+            (Some(new), None) => available(new),
+            (None, None) | (Some(_), Some(_)) => false,
+        };
+        // A node that takes no new pod, such as a failed one, does not hold up the others.
+        missing += usize::from(seat.wanted && !is_served);
     }
     steps.delete.extend(candidates.into_iter().take(bounds.unavailable.saturating_sub(missing)));
     steps
@@ -76,16 +81,27 @@ fn with_surge(set: &DaemonSet, seats: &[Seat], hash: &str, bounds: Bounds, now: 
     let available = |pod: &Pod| pod.availability(set.spec.min_ready_seconds, now).is_ok();
     let mut steps = Steps::default();
     let mut candidates = Vec::new();
+    let mut irreplaceable = Vec::new();
     let mut side_by_side = 0;
-    for seat in seats.iter().filter(|seat| seat.wanted) {
-        match pair(seat, hash) {
-            (Some(new), Some(old)) if available(new) || !old.is_ready() => steps.delete.push(old.name().to_owned()),
-            (Some(_), Some(_)) => side_by_side += 1,
-            (None, Some(old)) if !available(old) => steps.create.push(seat.node.clone()),
-            (None, Some(_)) => candidates.push(seat.node.clone()),
-            (Some(_) | None, None) => {}
+    let mut served = 0_usize;
+    for seat in seats.iter().filter(|seat| seat.tolerated) {
+        let (new, old) = pair(seat, hash);
+        served += usize::from(old.or(new).is_some_and(|pod| available(pod)));
+        let Some(old) = old else { continue };
+
+        match new {
+            Some(new) if available(new) || !old.is_ready() => steps.delete.push(old.name().to_owned()),
+            Some(_) => side_by_side += usize::from(seat.wanted),
+            None if seat.wanted && available(old) => candidates.push(seat.node.clone()),
+            None if seat.wanted => steps.create.push(seat.node.clone()),
+            None if available(old) => irreplaceable.push(old.name().to_owned()),
+            None => steps.delete.push(old.name().to_owned()),
         }
     }
     steps.create.extend(candidates.into_iter().take(bounds.surge.saturating_sub(side_by_side)));
+
+    // The old pod of a node that takes no new one goes once enough others serve.
+    let wanted = seats.iter().filter(|seat| seat.wanted).count();
+    steps.delete.extend(irreplaceable.into_iter().take(served.saturating_sub(wanted)));
     steps
 }

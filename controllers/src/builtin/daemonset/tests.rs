@@ -250,3 +250,20 @@ fn the_pod_of_a_deleted_node_is_not_misscheduled() {
     let status = &scene.0.list("daemonsets")[0]["status"];
     assert_eq!((&status["desiredNumberScheduled"], &status["numberMisscheduled"]), (&json!(1), &json!(0)));
 }
+
+#[test]
+fn a_roll_ends_the_old_pod_of_a_node_that_takes_no_new_one() {
+    for strategy in [rolling(0, 1), rolling(1, 0)] {
+        let mut scene = Scene::new(&strategy, 3);
+        scene.settle();
+        let place = Place { address: Address::new("", "nodes", "", "n0"), subresource: String::new() };
+        let taint = json!({"spec": {"taints": [{"key": "x", "effect": "NoSchedule"}]}});
+        scene.0.patch(&place, PatchKind::Merge, &taint).unwrap();
+        scene.settle();
+        assert_eq!(scene.nodes_of_pods(), ["n0", "n1", "n2"]);
+
+        scene.change(&image("1"));
+        scene.settle();
+        assert_eq!(scene.images(), BTreeMap::from([("i:1".to_owned(), 2)]), "{strategy}");
+    }
+}
