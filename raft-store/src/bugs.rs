@@ -34,7 +34,7 @@ pub enum Bug {
     SplitRevision,
     /// A watch begins one revision too early.
     EarlyResume,
-    /// A watcher is told of a revision whose events are still to come.
+    /// A progress notification reports a revision whose events are still to come.
     EarlyProgress,
     /// A watcher that catches up gets the events of all keys.
     UnfilteredEvents,

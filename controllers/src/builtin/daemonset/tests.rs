@@ -267,3 +267,19 @@ fn a_roll_ends_the_old_pod_of_a_node_that_takes_no_new_one() {
         assert_eq!(scene.images(), BTreeMap::from([("i:1".to_owned(), 2)]), "{strategy}");
     }
 }
+
+#[test]
+fn a_node_that_takes_no_new_pod_does_not_hold_up_a_roll() {
+    let mut scene = Scene::new(&rolling(0, 1), 3);
+    scene.settle();
+    let pods = scene.0.read::<Pod>("pods");
+    let stuck = &pods[0];
+    let place = Place { address: Address::new("", "nodes", "", &stuck.spec.node_name), subresource: String::new() };
+    let taint = json!({"spec": {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}]}});
+    scene.0.patch(&place, PatchKind::Merge, &taint).unwrap();
+    scene.0.delete(&Address::new("", "pods", "a", stuck.name()), &json!({})).unwrap();
+
+    scene.change(&image("1"));
+    scene.pass();
+    assert_eq!(scene.0.read::<Pod>("pods").iter().filter(|pod| pod.is_deleting()).count(), 2);
+}

@@ -153,7 +153,8 @@ fn without_selector_there_is_nothing_to_do() {
 
 #[test]
 fn the_pods_of_a_deleted_node_leave_at_once_unless_all_addresses_are_published() {
-    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::namespaced("a", "web"));
+    let cache = Arc::new(Cache::default());
+    let key = ObjectKey::namespaced("a", "web");
     let pass = Pass {
         cache: Arc::clone(&cache),
         now: jiff::Timestamp::UNIX_EPOCH,

@@ -367,7 +367,8 @@ fn an_older_directory_goes_to_the_trash_unless_a_move_may_return_to_it() {
 
 #[test]
 fn a_bound_claim_is_unused_once_no_container_runs_in_its_terminating_pod() {
-    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::namespaced("a", "c"));
+    let cache = Arc::new(Cache::default());
+    let key = ObjectKey::namespaced("a", "c");
     let reason = |phase: &str, state: &str| {
         cache
             .claims

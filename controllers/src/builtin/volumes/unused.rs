@@ -21,7 +21,7 @@ pub(crate) fn controller() -> Pure {
     }
 }
 
-/// A pod that is being deleted starts no further container.
+/// As upstream, a terminating pod counts only while one of its containers runs.
 fn has_ended(pod: &Pod) -> bool {
     let mut containers = pod.status.init_container_statuses.iter().chain(&pod.status.container_statuses);
     pod.is_finished() || (pod.is_deleting() && containers.all(|container| container.state.running.is_none()))
