@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::condition;
-use quorate_env::{Clock, Env, Scope};
-use quorate_reflector::client::{self, Client};
+use quorate_env::{Backoff, Clock, Env, Scope};
+use quorate_reflector::client::{Client, Error, Request, text};
 use quorate_reflector::events::{Event, Queue, Recorder, Severity};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -24,6 +24,9 @@ pub(crate) const WAITING: usize = 16_384;
 const IN_FLIGHT: usize = 16;
 /// How long one write may take.
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
+/// Of one condition. It holds one of the places in flight meanwhile.
+const WRITE_ATTEMPTS: u32 = 6;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// An unchanged message is told again at the first attempt after this: pods are tried every five minutes at least.
 const REPEAT_AFTER: Duration = Duration::from_secs(240);
 /// Pods whose events are counted in a series.
@@ -124,8 +127,9 @@ impl Reporter {
             return;
         }
         let outcome = if last.is_some() { Outcome::StillUnschedulable } else { Outcome::Unschedulable };
-        if self.tell(pod, outcome, message.to_owned()) {
-            self.told().insert(pod.key.clone(), Told { message: message.to_owned(), at: now });
+        self.told().insert(pod.key.clone(), Told { message: message.to_owned(), at: now });
+        if !self.tell(pod, outcome, message.to_owned()) {
+            self.forget(&pod.key);
         }
     }
 
@@ -137,6 +141,10 @@ impl Reporter {
 
     pub(super) fn has_reported(&self, key: &PodKey) -> bool {
         self.told().contains_key(key)
+    }
+
+    fn is_latest(&self, note: &Note) -> bool {
+        self.told().get(&note.key).is_some_and(|last| last.message == note.text)
     }
 
     /// The pod is gone: one of the same name is told anew.
@@ -159,28 +167,48 @@ impl Reporter {
 
 impl Writer {
     async fn write(&self, note: Note) {
-        if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await {
+        if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await && self.reporter.is_latest(&note)
+        {
             self.reporter.forget(&note.key);
         }
         self.reporter.recorder.publish(event(note)).await;
     }
 
-    /// Returns whether it was written. The view keeps no generations, and nearly all pending pods are in their first; for the
-    /// others the condition is written once more.
+    /// Returns whether it was written. Node autoscalers wait for it, and the pod's next attempt may be minutes away.
     async fn set_condition(&self, note: &Note) -> bool {
-        let Some(stored) = self.patch_condition(note, &note.resource_version, 1).await else {
-            tracing::debug!(pod = %note.key.1, "the PodScheduled condition could not be written");
-            return false;
-        };
-        let version = client::text(&stored, "/metadata/resourceVersion");
-        match stored["metadata"]["generation"].as_i64() {
-            Some(generation @ 2..) => self.patch_condition(note, version, generation).await.is_some(),
-            _ => true,
+        let env = self.client.env();
+        let mut backoff = Backoff::new(RETRY_AFTER, WRITE_LIMIT, env.random.clone());
+        let mut version = note.resource_version.clone();
+        // The view keeps no generations, and nearly all pending pods are in their first.
+        let mut generation = 1;
+
+        for _ in 0..WRITE_ATTEMPTS {
+            let mut answer = self.patch_condition(note, &version, generation).await;
+            if answer.as_ref().is_ok_and(|pod| generation_of(pod) == generation) {
+                return true;
+            }
+            if !self.reporter.is_latest(note) {
+                return answer.is_ok();
+            }
+            if answer.as_ref().is_err_and(Error::is_conflict) {
+                answer = self.client.request(&Request::get(&PODS.path(&note.key.0, &note.key.1))).await;
+            }
+
+            match answer {
+                Ok(pod) if text(&pod, "/metadata/uid") == note.uid && text(&pod, "/spec/nodeName").is_empty() => {
+                    text(&pod, "/metadata/resourceVersion").clone_into(&mut version);
+                    generation = generation_of(&pod);
+                }
+                Err(error) if error.is_transient() => env.clock.sleep(backoff.next_delay()).await,
+                Ok(_) | Err(_) => break,
+            }
         }
+        tracing::debug!(pod = %note.key.1, "the PodScheduled condition could not be written");
+        false
     }
 
     /// The version guards a pod that has been bound since.
-    async fn patch_condition(&self, note: &Note, version: &str, generation: i64) -> Option<Value> {
+    async fn patch_condition(&self, note: &Note, version: &str, generation: i64) -> Result<Value, Error> {
         let now = || self.client.env().clock.wall().round(jiff::Unit::Second).map(|now| now.to_string());
         let since = note.waits_since.as_deref().map_or_else(|| now().unwrap_or_default(), str::to_owned);
         let mut condition = condition::new("PodScheduled", "False", "Unschedulable", &note.text, since);
@@ -189,8 +217,12 @@ impl Writer {
 
         let patch =
             json!({"metadata": {"uid": note.uid, "resourceVersion": version}, "status": {"conditions": [condition]}});
-        patch_status(&self.client, &PODS, &note.key, &patch).await.ok()
+        patch_status(&self.client, &PODS, &note.key, &patch).await
     }
+}
+
+fn generation_of(pod: &Value) -> i64 {
+    pod["metadata"]["generation"].as_i64().unwrap_or(1)
 }
 
 /// Only `FailedScheduling` repeats, and is counted in a series.

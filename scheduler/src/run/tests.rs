@@ -234,6 +234,28 @@ async fn a_throttled_binding_waits_for_retry_after_but_an_eviction_that_a_budget
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_condition_of_an_unschedulable_pod_is_written_again_after_a_failure_and_a_conflict() {
+    let patches = Arc::new(Mutex::new(0));
+    let counter = Arc::clone(&patches);
+    let mut stage = stage(client(move |request| {
+        let mut code = 200;
+        if request.uri().path().ends_with("/status") {
+            let mut count = counter.lock().unwrap();
+            code = [503, 409].get(*count).copied().unwrap_or(200);
+            *count += 1;
+        }
+        Some(json_answer(code, &json!({"metadata": {"uid": "y", "resourceVersion": "7"}})))
+    }));
+
+    stage.learn(pod("x", "x", "n", "1"));
+    stage.learn(pod("y", "y", "", "2"));
+    assert_eq!(stage.decide(), 0);
+    stage.pass(Duration::from_secs(30)).await;
+    assert_eq!(*patches.lock().unwrap(), 3);
+    stage.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn notes_that_hang_hold_nothing_up() {
     let bound = Arc::new(tokio::sync::watch::Sender::new(0));
     let mut bindings = bound.subscribe();
