@@ -123,7 +123,8 @@ fn has_deadline(deployment: &Deployment) -> Option<i64> {
 fn pause_or_resume(rollout: &Rollout<'_>, conditions: &mut Vec<Condition>) {
     let deployment = rollout.deployment;
     let current = condition(conditions, PROGRESSING);
-    if has_deadline(deployment).is_none() || current.is_some_and(|own| own.reason == DEADLINE_EXCEEDED) {
+    let has_timed_out = current.is_some_and(|own| own.reason == DEADLINE_EXCEEDED);
+    if has_deadline(deployment).is_none() || has_timed_out || deployment.is_deleting() {
         return;
     }
     let was_paused = current.is_some_and(|own| own.reason == PAUSED);
@@ -154,10 +155,12 @@ fn progress(rollout: &Rollout<'_>, creates: Option<&str>, status: &mut Deploymen
     if settled && status.replicas == status.updated_replicas {
         return;
     }
+    // A return to an earlier set by `Recreate` never has old and new pods at once, so the old success would stay.
+    let starts_over = settled && deployment.spec.strategy.kind == "Recreate";
     if complete(deployment, status) {
         let message = format!("{subject} has successfully progressed.");
         set(&mut status.conditions, new_condition(PROGRESSING, ("True", NEW_SET_AVAILABLE, &message), rollout.now));
-    } else if moved(old, status) {
+    } else if starts_over || moved(old, status) {
         let message = format!("{subject} is progressing.");
         let new = new_condition(PROGRESSING, ("True", "ReplicaSetUpdated", &message), rollout.now);
         replace(&mut status.conditions, new.after(&old.conditions));

@@ -310,6 +310,31 @@ fn a_paused_deployment_scales_but_does_not_roll() {
 }
 
 #[test]
+fn a_return_to_an_earlier_set_by_recreate_is_a_new_rollout() {
+    let mut scene = Scene::new(deployment(2, json!(1), json!(0)));
+    scene.settle();
+    scene.change(&json!({"spec": {"strategy": {"type": "Recreate", "rollingUpdate": null}, "template": template(1)}}));
+    scene.settle();
+    assert_eq!(scene.reason("Progressing"), "NewReplicaSetAvailable");
+
+    scene.change(&json!({"spec": {"template": template(0)}}));
+    scene.pass();
+    assert_eq!(scene.reason("Progressing"), "ReplicaSetUpdated");
+}
+
+#[test]
+fn a_deployment_that_is_being_deleted_reports_no_pause() {
+    let mut scene = Scene::new(deployment(2, json!(1), json!(0)));
+    scene.settle();
+    let address = Address::new("apps", "deployments", "a", "web");
+    scene.world.delete(&address, &json!({"propagationPolicy": "Foreground"})).unwrap();
+
+    scene.change(&json!({"spec": {"paused": true}}));
+    scene.pass();
+    assert_eq!(scene.reason("Progressing"), "NewReplicaSetAvailable");
+}
+
+#[test]
 fn scaling_in_the_middle_of_a_roll_is_proportional() {
     let mut scene = Scene::new(deployment(10, json!(3), json!(2)));
     scene.settle();
