@@ -123,7 +123,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let set = pass.cache.daemon_sets.get(key)?;
     let selector = selector(&set);
     let pods = pass.cache.pods.claimable(&*set, |pod| selector.matches(pod.labels()));
-    let revisions = pass.cache.revisions.select(set.namespace(), |_| true);
+    let revisions = revisions::concerning(&pass.cache, &*set, &selector);
     Some(Observed { nodes: pass.cache.nodes.all(), pods, revisions, set, waits: BTreeMap::new() })
 }
 

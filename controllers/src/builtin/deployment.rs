@@ -33,7 +33,7 @@ struct Observed {
     deployment: Arc<Deployment>,
     /// ReplicaSets of the namespace that the deployment manages or might.
     sets: Vec<Arc<ReplicaSet>>,
-    /// Every name taken by a ReplicaSet of the namespace.
+    /// The names of ReplicaSets that a new one could collide with.
     names: BTreeSet<String>,
     /// The uids of ReplicaSets with pods that have not ended.
     with_pods: BTreeSet<String>,
@@ -109,7 +109,8 @@ fn selector(deployment: &Deployment) -> LabelSelector {
 fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let deployment = pass.cache.deployments.get(key)?;
     let namespace = deployment.namespace();
-    let names = pass.cache.replica_sets.select(namespace, |_| true).iter().map(|set| set.name().to_owned()).collect();
+    let alike = pass.cache.replica_sets.prefixed(namespace, &format!("{}-", deployment.name()));
+    let names = alike.iter().map(|set| set.name().to_owned()).collect();
     let selector = selector(&deployment);
     let sets = pass.cache.replica_sets.claimable(&*deployment, |set| selector.matches(set.labels()));
     let with_pods = if deployment.spec.strategy.kind == "Recreate" {

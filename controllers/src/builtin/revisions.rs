@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::claim::claim;
 use super::{controller_reference, string_map};
+use crate::informer::Cache;
 use crate::kind::Kind;
 use crate::objects::{ControllerRevision, Pod, Projected};
 use crate::plan::{Action, Create, Delete, Plan, Target};
@@ -37,6 +38,19 @@ pub(crate) struct Owner<'a, O> {
     pub(crate) template: &'a Value,
     pub(crate) collisions: Option<i32>,
     pub(crate) limit: Option<i32>,
+}
+
+/// The revisions that the owner has or may adopt, and those whose name a new one could collide with.
+pub(crate) fn concerning(
+    cache: &Cache,
+    owner: &impl Projected,
+    selector: &LabelSelector,
+) -> Vec<Arc<ControllerRevision>> {
+    let mut all = cache.revisions.claimable(owner, |revision| selector.matches(revision.labels()));
+    all.extend(cache.revisions.prefixed(owner.namespace(), &format!("{}-", owner.name())));
+    all.sort_by(|a, b| a.name().cmp(b.name()));
+    all.dedup_by(|a, b| a.name() == b.name());
+    all
 }
 
 fn data_of(template: &Value) -> Value {

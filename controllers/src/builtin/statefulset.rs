@@ -115,7 +115,7 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let selector = selector(&set);
     let mut pods = pass.cache.pods.claimable(&*set, |pod| selector.matches(pod.labels()));
     pods.retain(|pod| identity::ordinal(&set, pod).is_some());
-    let revisions = pass.cache.revisions.select(set.namespace(), |_| true);
+    let revisions = revisions::concerning(&pass.cache, &*set, &selector);
     let stems = set.spec.volume_claim_templates.iter().map(|template| identity::claim_name(template, set.name()));
     let claims = stems.flat_map(|stem| pass.cache.claims.prefixed(set.namespace(), &format!("{stem}-")));
     let claims = claims.map(|own| own.name().to_owned()).collect();

@@ -16,6 +16,8 @@ pub(crate) enum Link {
     Disk { driver: String, handle: String },
     /// From the claims and volumes of this class that have no partner.
     Unbound(String),
+    /// From the local volumes that this node has had.
+    FormerNode(String),
 }
 
 pub(super) fn of_pod(pod: &Pod) -> Vec<Link> {
@@ -40,6 +42,7 @@ pub(super) fn of_volume(volume: &PersistentVolume) -> Vec<Link> {
     if let Some(Fill::Clone(source)) = Fill::of(volume.annotations()) {
         links.push(Link::Volume(source.name));
     }
+    links.extend(volume::former_nodes(volume.annotations()).into_iter().map(|node| Link::FormerNode(node.to_owned())));
     links
 }
 

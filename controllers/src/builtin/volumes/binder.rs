@@ -45,11 +45,14 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
         Change::PersistentVolume(delta) => {
             let mut keys: Vec<ObjectKey> = claims(Link::Volume(delta.key.name.clone())).collect();
-            for volume in delta.states() {
-                match &volume.spec.claim_ref {
-                    Some(claim) => keys.push(claim.key()),
-                    None => keys.extend(claims(Link::Unbound(volume.class().to_owned()))),
-                }
+            keys.extend(delta.states().filter_map(|volume| Some(volume.spec.claim_ref.as_ref()?.key())));
+
+            // A claim that loses a volume to another is tried again for its refused write, unlike one whose choice is deleted.
+            let is_offered =
+                |volume: &&Arc<PersistentVolume>| volume.spec.claim_ref.is_none() && volume.status.phase == "Available";
+            if let Some(volume) = delta.latest().filter(is_offered) {
+                let waiting = cache.claims.linked(&Link::Unbound(volume.class().to_owned()));
+                keys.extend(waiting.iter().filter(|claim| mismatch(volume, claim).is_none()).map(|claim| claim.key()));
             }
             keys
         }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::reclaim::{annotate, is_to_be_deleted};
 use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, generations, normal, target, warning};
 use crate::control_loop::{Pass, Pure};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::persistent::PersistentVolume;
 use crate::objects::{Node, Projected};
@@ -60,8 +60,13 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
 }
 
 fn volumes_concerning(cache: &Cache, node: Option<&Node>) -> Vec<ObjectKey> {
-    let volumes = cache.volumes.all();
-    volumes.iter().filter(|own| node.is_some_and(|node| concerns(own, node))).map(|own| own.key()).collect()
+    let Some(node) = node else { return Vec::new() };
+    let held = node.annotations().keys().filter_map(|key| key.strip_prefix(HOLDING_PREFIX));
+
+    let mut volumes = cache.volumes.on_node(node.name());
+    volumes.extend(cache.volumes.linked(&Link::FormerNode(node.name().to_owned())));
+    volumes.extend(held.filter_map(|name| cache.volumes.get(&ObjectKey::cluster(name))));
+    volumes.iter().filter(|own| concerns(own, node)).map(|own| own.key()).collect()
 }
 
 fn volume_named_by(annotation: &str) -> Option<ObjectKey> {

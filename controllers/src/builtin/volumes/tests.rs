@@ -9,7 +9,7 @@ use super::attach::AttachDetach;
 use super::default_class::DefaultClass;
 use super::{binder, generations, lifecycle, placement, reclaim, unused};
 use crate::control_loop::{Pass, Pure};
-use crate::informer::Cache;
+use crate::informer::{Cache, Change};
 use crate::plan::{Action, Plan};
 
 const DISK: &str = "kubernetes.io/csi/d^h";
@@ -80,6 +80,22 @@ fn claims_spread_over_equal_volumes() {
     let chosen: std::collections::BTreeSet<_> = (0..16).map(choose).collect();
     assert!(chosen.len() >= 12, "{chosen:?}");
     assert_eq!(choose(0), choose(0));
+}
+
+#[test]
+fn only_a_volume_that_could_serve_a_waiting_claim_wakes_it() {
+    let cache = Cache::default();
+    put_claim(&cache, "u", "");
+    let woken = |phase: &str, spec: Value| {
+        put_volume(&cache, "v", phase, &spec);
+        let volume = cache.volumes.get(&ObjectKey::cluster("v")).unwrap();
+        (binder::controller().wakes)(&cache, &Change::PersistentVolume(cache.volumes.put(volume.as_ref().clone())))
+            .len()
+    };
+
+    assert_eq!(woken("Pending", json!({})), 0);
+    assert_eq!(woken("Available", json!({"capacity": {"storage": "1Gi"}})), 0);
+    assert_eq!(woken("Available", json!({})), 1);
 }
 
 #[test]
