@@ -5,6 +5,7 @@ The steps follow the manual. cluster_draw.py draws them.
 
 import base64
 import contextlib
+import hashlib
 import json
 import os
 import re
@@ -397,6 +398,28 @@ class Administrator:
                     if member.api.call("POST", "/apis/authentication.k8s.io/v1/tokenreviews", review)["status"].get("authenticated"):
                         self.record.seen.append("limits: a member accepts a token of a retired key")
 
+    # Upgrades
+
+    def upgrade(self, quality: str) -> None:
+        """The new binary is this one with a byte more, or one that exits as soon as it is tried."""
+        new = Path(quality)
+        if quality == "broken":
+            new.write_text(f'#!/bin/sh\n[ "$1" = version ] && exec {self.program} version\nexit 4\n')
+        elif not new.exists():
+            new.write_bytes(Path(self.program).read_bytes() + b"\0")
+
+        flags = [f"--to={new}", f"--sha256={hashlib.sha256(new.read_bytes()).hexdigest()}", f"--snapshot=before-{len(self.marks)}", WAIT]
+        if self.do("quorate", "upgrade", *flags) is None:
+            return
+
+        machines: list[Member | Node] = [*self.members, *self.nodes.values()]
+        running = [Path(f"/proc/{it.process.pid}/exe") for it in machines if it.process and it.is_running()]
+        if any(binary.stat().st_size != new.stat().st_size for binary in running):
+            self.record.seen.append("commands: an upgrade succeeded, but a machine runs another binary")
+
+    def finish_upgrade(self) -> None:
+        self.do("quorate", "upgrade", "--finish")
+
     # Volumes and nodes
 
     def back_up(self) -> None:
@@ -502,7 +525,11 @@ class Administrator:
 
 
 def main(quorate: str, weed: str, steps: Path) -> None:
-    administrator = Administrator(quorate, start_bucket(weed))
+    # An upgrade copies the binary three times on each machine.
+    program = Path("quorate").resolve()
+    commands.run("strip", "-o", program, quorate)
+
+    administrator = Administrator(str(program), start_bucket(weed))
     try:
         administrator.set_up()
         for line in steps.read_text().splitlines():

@@ -43,6 +43,9 @@ class Drawing:
     def keys(self) -> str:
         return self.pick(["rotate_token_key", "rotate_token_key", "rotate_cas", "rotate_seal_keys", "rotate_recovery_key"])
 
+    def upgrades(self) -> str:
+        return self.pick([self.hesitantly("upgrade newer"), "within 15 upgrade newer", self.hesitantly("upgrade broken"), "finish_upgrade"])
+
     def volumes(self) -> str:
         return self.pick([self.hesitantly("move")] * 3 + ["back_up", "back_up\nlose_node", self.hesitantly("recover_volumes")])
 
@@ -55,7 +58,7 @@ class Drawing:
         return self.pick(["kill leader", "kill follower", "kill all\nheal", f"cut {node}", f"power_off {node}", "break_bucket", "status", "heal", "heal", "heal"])
 
     def steps(self) -> list[str]:
-        kinds = [self.undo, self.tenants, self.restores, self.members, self.keys, self.volumes, self.nodes, self.faults]
+        kinds = [self.undo, self.tenants, self.restores, self.members, self.keys, self.upgrades, self.volumes, self.nodes, self.faults]
         # Swarm testing: few kinds meet each other more often than many.
         chosen = self.random.sample(kinds, self.pick([2, 3, 4]))
         return [self.pick(chosen)() + self.pick(["", "", "\nwait 3", "\nwait 12"]) for _ in range(STEPS)]

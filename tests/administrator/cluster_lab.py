@@ -45,6 +45,14 @@ def add_key(file: Path) -> None:
     write_private(file, f"{base64.b64encode(os.urandom(32)).decode()}\n{earlier}")
 
 
+def install(program: str, machine: str) -> str:
+    """Each machine has a file of its own, which an upgrade replaces."""
+    own = Path("bin", machine, "quorate").resolve()
+    own.parent.mkdir(parents=True)
+    own.hardlink_to(program)
+    return str(own)
+
+
 def start_bucket(weed: str) -> bucket.Proxy:
     bucket.start_server(weed)
     until("the S3 server", lambda: bucket.filer("PUT", "test/started", b"x" * 4096)[0] == 201)
@@ -68,6 +76,7 @@ class Member:
 
     def __post_init__(self) -> None:
         self.name = f"m{self.number}"
+        self.program = install(self.program, self.name)
         self.host = f"172.30.0.{100 + self.number}"
         self.address, self.peer = f"{self.host}:6443", f"{self.host}:2380"
         self.data = Path(self.name).resolve()
@@ -85,7 +94,8 @@ class Member:
         if not self.is_running():
             initial = [f"--initial-members={self.initial}"] if self.initial else []
             initial += ["--join"] * self.joins
-            self.process = commands.spawn(f"{self.name}.log", self.program, "server", *self.flags, *initial, *once, append=True)
+            words = ["server", "--allow-upgrades", *self.flags, *initial, *once]
+            self.process = commands.spawn(f"{self.name}.log", self.program, *words, append=True, process_group=0)
 
     def found_with(self, members: list[Self]) -> None:
         """For the start after a restore or a recovery."""
@@ -97,7 +107,8 @@ class Member:
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
         if self.process and self.is_running():
-            self.process.send_signal(how)
+            # As its service would, this also kills a new binary that is on trial.
+            (os.killpg if how == signal.SIGKILL else os.kill)(self.process.pid, how)
             self.process.wait(120)
 
     def issue_kubeconfig(self) -> None:
@@ -141,10 +152,10 @@ def found_cluster(program: str) -> list[Member]:
 
 class Node(Machine):
     def __init__(self, number: int, program: str, members: list[Member], token: str) -> None:
-        super().__init__(number, program)
+        super().__init__(number, install(program, f"n{number}"))
         join = ["--join", ",".join(it.address for it in members)]
         self.token = token
-        self.words = ["node", *join, *self.common_flags(), f"--node-address={self.addresses[0]}", "--kubelet-paths=false"]
+        self.words = ["node", *join, *self.common_flags(), f"--node-address={self.addresses[0]}", "--kubelet-paths=false", "--allow-upgrades"]
         self.is_connected = True
 
     def is_running(self) -> bool:
