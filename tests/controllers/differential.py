@@ -1,14 +1,17 @@
 """Generated histories run under our controllers and scheduler, and under upstream's. As root: differential.py QUORATE PEERS [SEED…]
 
-PEERS is the folder of kube-controller-manager and kube-scheduler. Without seeds, HISTORIES of them run from FIRST on, JOBS at a time.
+PEERS is the folder of kube-controller-manager and kube-scheduler. Without seeds, HISTORIES of them run from FIRST or a random seed on, JOBS at a time.
 After each step, the two sides must come to the same objects. A difference counts if it recurs in a slower run of the history.
 """
 
 import itertools
 import os
+import random
 import sys
 import tempfile
 import time
+from collections import Counter
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -19,7 +22,7 @@ from histories import Step, history
 from normal import Normaliser, differences
 from side import Side, path, until
 
-FIRST, HISTORIES, JOBS = (int(os.environ.get(name) or default) for name, default in [("FIRST", 0), ("HISTORIES", 100), ("JOBS", 16)])
+FIRST, HISTORIES, JOBS = (int(os.environ.get(name) or default) for name, default in [("FIRST", random.randrange(10**9)), ("HISTORIES", 100), ("JOBS", 16)])
 #: Seconds without a change after which equal sides have settled: in the first run, and in the one that confirms a difference.
 #: Upstream's Job controller collects changes for a second.
 QUIET, CONFIRMING_QUIET = 1.5, 4.0
@@ -33,16 +36,25 @@ class Differs(Exception):
     pass
 
 
+class DiffersAsListed(Exception):
+    pass
+
+
 class Run:
     def __init__(self, sides: list[Side], seed: int, quiet: float) -> None:
         self.sides, self.quiet = sides, quiet
         self.namespace = f"h{seed}r{next(RUNS)}x"
         self.normaliser = Normaliser(self.namespace)
         self.titles: list[str] = []
+        self.is_cut_short = False
+
+    def unlisted(self, lines: Iterable[str], *, is_final: bool) -> list[str]:
+        ours, _ = self.sides[0].snapshot(self.namespace)
+        return known.unlisted(lines, ours, is_final=is_final)
 
     def compare(self) -> list[str]:
         ours, theirs = (self.normaliser.state(*side.snapshot(self.namespace)) for side in self.sides)
-        return [line for line in differences(ours, theirs) if not known.is_known(line)]
+        return self.unlisted(differences(ours, theirs), is_final=False)
 
     def settle(self, step: Step) -> None:
         seen, since, found = None, 0.0, None
@@ -64,7 +76,8 @@ class Run:
                 self.sides[1].nudge(self.namespace, str(len(self.titles)))
                 is_nudged = True
             if found and silence >= PATIENCE:
-                raise Differs(*found)
+                unlisted = self.unlisted(found, is_final=True)
+                raise Differs(*unlisted) if unlisted else DiffersAsListed
             time.sleep(0.1)
 
     def take(self, step: Step) -> None:
@@ -90,6 +103,8 @@ class Run:
         try:
             for step in steps:
                 self.take(step)
+        except DiffersAsListed:
+            self.is_cut_short = True
         except Differs as found:
             return "\n".join([*self.titles, *(f"  DIFFERS {line}" for line in found.args)])
         finally:
@@ -120,17 +135,20 @@ def main(quorate: str, peers: str, *chosen: str) -> None:
     loopback_up()
     sides = start(quorate, Path(peers))
 
-    def differs(seed: int) -> bool:
-        account = Run(sides, seed, QUIET).play(history(seed)) and Run(sides, seed, CONFIRMING_QUIET).play(history(seed))
-        if account:
-            print(f"seed {seed}:\n{account}\n", flush=True)
-        return bool(account)
+    def judge(seed: int) -> str:
+        for quiet in (QUIET, CONFIRMING_QUIET):
+            run = Run(sides, seed, quiet)
+            if not (account := run.play(history(seed))):
+                return "listed" if run.is_cut_short else "same"
+        print(f"seed {seed}:\n{account}\n", flush=True)
+        return "unexplained"
 
     seeds = [int(seed) for seed in chosen] or range(FIRST, FIRST + HISTORIES)
+    print(f"seeds {seeds[0]} to {seeds[-1]}", flush=True)
     with ThreadPoolExecutor(JOBS) as pool:
-        count = sum(pool.map(differs, seeds))
-    print(f"histories: {len(seeds)}; with an unexplained difference: {count}", flush=True)
-    sys.exit(bool(count))
+        counts = Counter(pool.map(judge, seeds))
+    print(f"histories: {len(seeds)}; ended by a listed difference: {counts['listed']}; with an unexplained difference: {counts['unexplained']}", flush=True)
+    sys.exit(bool(counts["unexplained"]))
 
 
 if __name__ == "__main__":

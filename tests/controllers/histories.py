@@ -104,6 +104,7 @@ class Generator:
         self.workloads: dict[str, str] = {}
         #: Deployments whose surge upstream would fill with pods if they were scaled during a rollout.
         self.unscalable: set[str] = set()
+        self.in_foreground: set[str] = set()
         self.containers: dict[str, Object] = {}
         self.nodes = list(NODES)
         self.images = (f"v{number}" for number in range(1, STEPS * 2))
@@ -194,6 +195,15 @@ class Generator:
             steps.append(create("HorizontalPodAutoscaler", name, spec={"scaleTargetRef": target, "minReplicas": least, "maxReplicas": pick([least, MAX])}))
         return pick(steps)
 
+    def deletion(self, kind: str, name: str) -> Step:
+        policy = self.pick(["Background", "Foreground", "Orphan"])
+        # Upstream would orphan the revision that it has created again; see docs/compatibility.md.
+        if kind == "StatefulSet" and policy == "Orphan" and name in self.in_foreground:
+            policy = "Foreground"
+        if policy == "Foreground":
+            self.in_foreground.add(name)
+        return delete(kind, name, policy)
+
     def node_step(self) -> Step:
         node = self.pick(self.nodes)
         if len(self.nodes) == len(NODES) and self.random.random() < 0.2:
@@ -222,7 +232,7 @@ class Generator:
                 case "new":
                     yield from self.new_workload()
                 case _:
-                    yield delete(kind, name, self.pick(["Background", "Foreground", "Orphan"]))
+                    yield self.deletion(kind, name)
 
         yield run
         # Last, because its pods are collected by a timer.

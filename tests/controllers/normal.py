@@ -45,6 +45,17 @@ def without_late_revisions(objects: list[Object], known: list[Object]) -> list[O
     return [it for it in objects if it["kind"] != "ControllerRevision" or not any(owner["uid"] in going for owner in it["metadata"].get("ownerReferences", []))]
 
 
+def drop_races_with_deletion(found: Object) -> None:
+    status = found.get("status", {})
+    if found["kind"] == "StatefulSet":
+        # They name or count by the revision that only upstream creates again.
+        for field in ("currentRevision", "updateRevision", "currentReplicas", "updatedReplicas"):
+            status.pop(field, None)
+    elif found["kind"] == "PersistentVolumeClaim":
+        # Both sides leave it as it was when the deletion began, which may be just before or after that of the pod.
+        status["conditions"] = [it for it in status.get("conditions", []) if it["type"] != "Unused"]
+
+
 class Normaliser:
     """Of one side. A time becomes the number of the step in which it was written, so a time that changes in vain shows."""
 
@@ -92,6 +103,8 @@ class Normaliser:
             if found["kind"] in ("EndpointSlice", "ReplicaSet"):
                 del own["metadata"]["generation"]
                 own.get("status", {}).pop("observedGeneration", None)
+            if "deletionTimestamp" in own["metadata"]:
+                drop_races_with_deletion(own)
             state.setdefault(f"{found['kind']} {own['metadata']['name']}", []).append(own)
 
         gone = Counter(f"{found['kind']} {self.value(found['metadata']['name'], names, words, False)}" for found in deleted)
