@@ -23,6 +23,7 @@ pub(crate) const DEPLOYMENTS: &str = "apps/deployments";
 pub(crate) const DEVICE_CLAIMS: &str = "resource.k8s.io/resourceclaims";
 pub(crate) const JOBS: &str = "batch/jobs";
 pub(crate) const LEASES: &str = "coordination.k8s.io/leases";
+pub(crate) const NAMESPACES: &str = "core/namespaces";
 pub(crate) const NODES: &str = "core/nodes";
 pub(crate) const PLACEMENTS: &str = "federation.quorate.io/placements";
 pub(crate) const PODS: &str = "core/pods";

@@ -118,6 +118,8 @@ pub enum Workload {
     Undo,
     /// A hub adopts an application with data from a member, scales it under a quota, and moves it away and back.
     Adoption,
+    /// Nodes are drained and replaced, a namespace is deleted and used again, or a hub's member clusters are paused.
+    Administrator,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -293,6 +295,7 @@ impl Plan {
             workloads.extend((seed % DEVICES_EVERY == 1).then_some(Workload::Devices));
             workloads.extend((seed % UNDO_EVERY == 1).then_some(Workload::Undo));
         }
+        workloads.extend((stream(seed, "administrator").below(2) == 0).then_some(Workload::Administrator));
         let mut drawn = Vec::from(FaultKind::ALL);
         drawn.retain(|kind| *kind != FaultKind::IsolateCluster);
         drawn.push(FaultKind::ClockStep);

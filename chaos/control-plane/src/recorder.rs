@@ -17,7 +17,7 @@ const WATCH_RETRY: Duration = Duration::from_millis(100);
 /// The group in the keys of ledgers and other records that are no objects.
 const INTERNAL: &str = "-";
 /// Left out of the log: kube's recorder names and dates them by the machine's clock. No component reads them.
-const EVENTS: &str = "events";
+pub(crate) const EVENTS: &str = "events";
 
 #[derive(Clone)]
 pub(crate) struct Recorder {

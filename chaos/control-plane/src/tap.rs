@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::history::{Event, EventKind, List, Source, Watch};
 use crate::object::{items, key, resource_version, text};
 use crate::plan::up_to;
+use crate::recorder::EVENTS;
 use crate::world::Context;
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -102,7 +103,7 @@ impl Tap {
         if self.exited.is_cancelled() { Err(EXITED.into()) } else { Ok(()) }
     }
 
-    /// `None` unless the path is that of a collection.
+    /// `None` unless the path is that of a collection whose changes are recorded.
     fn source(&self, path: &str, query: &BTreeMap<String, String>) -> Option<Source> {
         let segments: Vec<&str> = path.split('/').skip(1).collect();
         let (group, rest) = match segments.as_slice() {
@@ -115,6 +116,10 @@ impl Tap {
             ["namespaces", namespace, plural] => (*namespace, *plural),
             _ => return None,
         };
+        if plural == EVENTS {
+            return None;
+        }
+
         let parameter = |name: &str| query.get(name).cloned().unwrap_or_default();
         Some(Source {
             client: self.client.clone(),

@@ -1,5 +1,6 @@
 //! What users deploy before the faults, and what they do while the faults last.
 
+mod administrator;
 pub(crate) mod adoption;
 mod claims;
 mod devices;
@@ -136,6 +137,11 @@ impl<'a> Users<'a> {
 
     /// After the faults: corrects what cannot converge as it is.
     pub(crate) async fn clean_up(&self, plan: &Plan) {
+        if plan.workloads.contains(&Workload::Administrator)
+            && let Err(error) = administrator::end_pauses(self).await
+        {
+            self.context.recorder.failure(format!("a pause is not ended: {error:#}"));
+        }
         if plan.workloads.contains(&Workload::Moves)
             && let Err(error) = moves::correct_placement(self).await
         {
@@ -188,6 +194,7 @@ impl<'a> Users<'a> {
             Workload::Claims => claims::act(self, round, random).await?,
             Workload::Adoption => Box::pin(adoption::act(self, round, random)).await?,
             Workload::Undo => Box::pin(undo::act(self, round, random)).await?,
+            Workload::Administrator => Box::pin(administrator::act(self, round, random)).await?,
             _ => {}
         }
         Ok(())
@@ -284,6 +291,7 @@ fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
         | Workload::Job
         | Workload::CronJob
         | Workload::Owners
-        | Workload::Adoption => Vec::new(),
+        | Workload::Adoption
+        | Workload::Administrator => Vec::new(),
     }
 }

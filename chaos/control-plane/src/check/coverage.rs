@@ -6,13 +6,18 @@ use quorate_api::quorate::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
 use super::{claims, data, devices, fleet, liveness, moves, nodes, reclaims, restore, stages};
-use crate::history::{Cluster, DEVICE_CLAIMS, History, JOBS, LEASES, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
+use crate::history::{
+    CLUSTERS, Cluster, DEVICE_CLAIMS, History, JOBS, LEASES, NAMESPACES, NODES, Outcome, PLACEMENTS, PODS, REPLICA_SETS,
+};
 use crate::object::{condition, name, namespace, node_name, owners, phase, resource_version};
 
 type Count = fn(&Cluster) -> usize;
 type CountOfTheWhole = fn(&History) -> usize;
 
-const CASES: [(&str, Count); 16] = [
+const CASES: [(&str, Count); 19] = [
+    ("NodeDeleted", |it| it.changes_of(NODES).filter_map(|change| change.deleted()).count()),
+    ("NamespaceDeleted", |it| it.changes_of(NAMESPACES).filter_map(|change| change.deleted()).count()),
+    ("ClusterPaused", |it| became(it, CLUSTERS, |cluster| cluster["spec"]["paused"] == true)),
     ("UndoBesideNewerClaims", |it| {
         let created = it.log.iter().filter_map(|change| change.created(crate::history::STATEFUL_SETS));
         let is_guarded = |policy: &Value| policy["whenDeleted"] == "Delete" && policy["whenScaled"] == "Retain";

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{CONFIG_MAPS, Change, Cluster, History, REPLICA_SETS};
-use crate::object::{is_deleting, is_owned_by, key, number, owners, uid};
+use crate::history::{CONFIG_MAPS, Change, Cluster, History, NAMESPACES, REPLICA_SETS};
+use crate::object::{is_deleting, is_owned_by, key, namespace, number, owners, uid};
 use crate::world::MEMBER_CLUSTERS;
 
 /// The beginnings of the resources that users create.
 const KEPT: [&str; 7] =
     ["apps/", "batch/", "policy/", "scheduling.k8s.io/", "core/services", "core/resourcequotas", "core/namespaces"];
 
-/// The workloads delete only pods, ConfigMaps and what they record, so the checks of the final state see all else that they created.
+/// The workloads delete only pods, ConfigMaps and what they record, with all that a deleted namespace has,
+/// so the checks of the final state see all else that they created.
 pub(super) fn wrongly_deleted(history: &History) -> Vec<String> {
-    let is_wrong = |change: &&Change| match (change.resource.as_str(), &change.old, &change.new) {
+    let is_wrong = |change: &Change| match (change.resource.as_str(), &change.old, &change.new) {
         (REPLICA_SETS, Some(set), None) => number(&set["spec"]["replicas"]) > 0,
         (resource, Some(object), None) => {
             let is_asked = history.deletions.iter().any(|deletion| deletion.uid == uid(object));
@@ -22,8 +23,16 @@ pub(super) fn wrongly_deleted(history: &History) -> Vec<String> {
     };
     // A hub deletes copies in its members.
     let clusters = history.all_clusters().filter(|(name, _)| !MEMBER_CLUSTERS.contains(name));
-    let wrong = clusters.flat_map(|(_, cluster)| &cluster.log).filter(is_wrong);
-    wrong.map(|change| format!("{} {} is deleted at {}", change.resource, change.key, change.revision)).collect()
+    let mut found = Vec::new();
+    for (_, cluster) in clusters {
+        cluster.replay(&mut |change, state| {
+            let home = change.old.as_deref().and_then(|object| state.get(NAMESPACES, namespace(object)));
+            if is_wrong(change) && !home.is_some_and(is_deleting) {
+                found.push(format!("{} {} is deleted at {}", change.resource, change.key, change.revision));
+            }
+        });
+    }
+    found
 }
 
 /// Of ConfigMaps, whose dependents nothing but the garbage collector deletes.
