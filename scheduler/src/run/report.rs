@@ -187,10 +187,7 @@ impl Writer {
             if answer.as_ref().is_ok_and(|pod| generation_of(pod) == generation) {
                 return true;
             }
-            if !self.reporter.is_latest(note) {
-                return answer.is_ok();
-            }
-            if answer.as_ref().is_err_and(Error::is_conflict) {
+            if answer.as_ref().is_err_and(Error::is_conflict) && self.reporter.is_latest(note) {
                 answer = self.client.request(&Request::get(&PODS.path(&note.key.0, &note.key.1))).await;
             }
 
@@ -201,6 +198,11 @@ impl Writer {
                 }
                 Err(error) if error.is_transient() => env.clock.sleep(backoff.next_delay()).await,
                 Ok(_) | Err(_) => break,
+            }
+
+            // With a fresh version, it would overwrite a later message.
+            if !self.reporter.is_latest(note) {
+                break;
             }
         }
         tracing::debug!(pod = %note.key.1, "the PodScheduled condition could not be written");
