@@ -109,7 +109,7 @@ fn selector(deployment: &Deployment) -> LabelSelector {
 fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let deployment = pass.cache.deployments.get(key)?;
     let namespace = deployment.namespace();
-    let alike = pass.cache.replica_sets.prefixed(namespace, &format!("{}-", deployment.name()));
+    let alike = pass.cache.replica_sets.prefixed(namespace, &template::name_prefix(deployment.name()));
     let names = alike.iter().map(|set| set.name().to_owned()).collect();
     let selector = selector(&deployment);
     let sets = pass.cache.replica_sets.claimable(&*deployment, |set| selector.matches(set.labels()));

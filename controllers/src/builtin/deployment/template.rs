@@ -11,12 +11,28 @@ use crate::kind::Kind;
 use crate::objects::{Deployment, Projected};
 use crate::plan::{Action, Create, Event};
 
+/// Of an object's name.
+const NAME_MAX: usize = 253;
+/// Of what `templates::hash` returns.
+const HASH_MAX: usize = 10;
+
+/// As much of a deployment's name as leaves space for the hash.
+fn stem(name: &str, hash_length: usize) -> &str {
+    &name[..name.floor_char_boundary(NAME_MAX - 1 - hash_length)]
+}
+
+/// The names of all its sets begin with this.
+pub(super) fn name_prefix(deployment: &str) -> String {
+    let stem = stem(deployment, HASH_MAX);
+    if stem == deployment { format!("{stem}-") } else { stem.to_owned() }
+}
+
 /// The set of the current template, or another try at its name if that is taken by a different one.
 pub(super) fn create(observed: &Observed, rollout: &Rollout<'_>) -> Vec<Action> {
     let deployment = rollout.deployment;
     let collisions = deployment.status.collision_count;
     let hash = templates::hash(&deployment.spec.template, collisions);
-    let name = format!("{}-{hash}", deployment.name());
+    let name = format!("{}-{hash}", stem(deployment.name(), hash.len()));
     if observed.names.contains(&name) {
         let next = collisions.unwrap_or(0).saturating_add(1);
         return vec![Action::merge_status(target(deployment), json!({"status": {"collisionCount": next}}))];

@@ -249,6 +249,19 @@ fn the_first_pass_creates_the_set() {
 }
 
 #[test]
+fn a_long_name_is_cut_to_leave_space_for_the_hash() {
+    let name = "w".repeat(253);
+    let mut long = deployment(1, json!(1), json!(0));
+    long["metadata"]["name"] = json!(name);
+    let mut scene = Scene::new(long);
+    scene.pass();
+
+    let set = scene.sets().remove(0);
+    assert_eq!(set.name().len(), 253);
+    assert!(set.name().starts_with(&template::name_prefix(&name)));
+}
+
+#[test]
 fn a_settled_deployment_needs_nothing() {
     let mut scene = Scene::new(deployment(3, json!("25%"), json!("25%")));
     scene.settle();
