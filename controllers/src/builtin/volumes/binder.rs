@@ -48,11 +48,12 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
             keys.extend(delta.states().filter_map(|volume| Some(volume.spec.claim_ref.as_ref()?.key())));
 
             // A claim that loses a volume to another is tried again for its refused write, unlike one whose choice is deleted.
-            let is_offered =
-                |volume: &&Arc<PersistentVolume>| volume.spec.claim_ref.is_none() && volume.status.phase == "Available";
-            if let Some(volume) = delta.latest().filter(is_offered) {
+            if let Some(volume) = delta.latest().filter(|volume| volume.spec.claim_ref.is_none()) {
+                let is_woken = |claim: &&Arc<PersistentVolumeClaim>| {
+                    delta.new.is_none() || (volume.status.phase == "Available" && mismatch(volume, claim).is_none())
+                };
                 let waiting = cache.claims.linked(&Link::Unbound(volume.class().to_owned()));
-                keys.extend(waiting.iter().filter(|claim| mismatch(volume, claim).is_none()).map(|claim| claim.key()));
+                keys.extend(waiting.iter().filter(is_woken).map(|claim| claim.key()));
             }
             keys
         }

@@ -19,7 +19,7 @@ use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, generations
 use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
-use crate::objects::persistent::PersistentVolume;
+use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim};
 use crate::objects::{Node, Projected};
 use crate::plan::{Action, Delete, Plan};
 
@@ -165,10 +165,13 @@ fn follow_up(cache: &Cache, volume: &PersistentVolume, node: &Node, request: &Re
             former.remove(name);
             vec![set_annotations(volume, json!({FORMER_NODES: volume::former_nodes_value(former)}))]
         }
-        (Task::Provide(_), Outcome::Failed(error)) => claim
-            .map(|claim| warning(claim, "VolumeFillFailed", format!("node {name:?}: {error}")))
-            .into_iter()
-            .collect(),
+        (Task::Provide(_), Outcome::Failed(error)) => {
+            let Some(claim) = claim else { return Vec::new() };
+            let failure = warning(claim, "VolumeFillFailed", format!("node {name:?}: {error}"));
+            // The node knows only how to give the data up.
+            let advice = way_back(cache, volume, claim).map(|text| warning(claim, "VolumeCopyFound", text));
+            std::iter::once(failure).chain(advice).collect()
+        }
         (Task::Provide(spec), _) => {
             let installation = node.annotations().get(INSTALLATION);
             let is_recorded = !spec.awaits_fill() && spec.installation.as_ref() == installation;
@@ -186,6 +189,25 @@ fn follow_up(cache: &Cache, volume: &PersistentVolume, node: &Node, request: &Re
             (!is_recorded).then_some(filled).into_iter().chain(event).collect()
         }
     }
+}
+
+/// The command for a volume whose backup cannot be restored, once a former node has returned with its copy.
+fn way_back(cache: &Cache, volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
+    if Fill::of(volume.annotations()) != Some(Fill::Backup) {
+        return None;
+    }
+
+    let since = |node: &Node| {
+        let mut copies = node::trash(node.annotations()).into_iter().filter(|(id, _)| id.name == volume.name());
+        copies.next_back().map(|(_, entry)| entry.since)
+    };
+    let nodes = cache.nodes.all();
+    let (_, holder) = nodes.iter().filter_map(|node| Some((since(node)?, node.name()))).max()?;
+    Some(format!(
+        "node {holder:?} has a copy in its trash; to use that, run `quorate volume recover {} --namespace {} --from-node {holder}`",
+        claim.name(),
+        claim.namespace(),
+    ))
 }
 
 fn set_annotations(volume: &PersistentVolume, annotations: Value) -> Action {

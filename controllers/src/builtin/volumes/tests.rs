@@ -2,7 +2,9 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use quorate_api::name::ObjectKey;
-use quorate_api::quorate::volumes::node::{CHECKS_FEATURE, FEATURE, Outcome, Request, decode, encode};
+use quorate_api::quorate::volumes::node::{
+    CHECKS_FEATURE, FEATURE, Outcome, Request, TRASH_PREFIX, TrashEntry, decode, encode,
+};
 use serde_json::{Value, from_value, json};
 
 use super::attach::AttachDetach;
@@ -96,6 +98,10 @@ fn only_a_volume_that_could_serve_a_waiting_claim_wakes_it() {
     assert_eq!(woken("Pending", json!({})), 0);
     assert_eq!(woken("Available", json!({"capacity": {"storage": "1Gi"}})), 0);
     assert_eq!(woken("Available", json!({})), 1);
+
+    put_volume(&cache, "v", "Pending", &json!({}));
+    let deletion = Change::PersistentVolume(cache.volumes.remove(&ObjectKey::cluster("v"), 1));
+    assert_eq!((binder::controller().wakes)(&cache, &deletion).len(), 1, "the claim may have chosen it");
 }
 
 #[test]
@@ -280,6 +286,14 @@ fn a_new_owner_fills_the_volume_and_only_an_answer_for_its_generation_counts() {
     assert_eq!(answer(None), [""; 0]);
     assert_eq!(answer(Some(Outcome::Failed("no space".to_owned()))), ["VolumeFillFailed"]);
     assert_eq!(answer(Some(Outcome::Restored)), ["patch v", "VolumeRestored"]);
+
+    let entry = encode(&TrashEntry::default());
+    let returned = json!({"metadata": {"name": "returned", "annotations": {format!("{TRASH_PREFIX}v.0"): entry}}});
+    cache.nodes.put(from_value(returned).unwrap());
+    put_node("new", &encode(&Request { outcome: Some(Outcome::Failed("no backup".to_owned())), ..request.clone() }));
+    let Action::Event(event) = plan().actions.remove(1) else { panic!("no event") };
+    assert_eq!(event.reason, "VolumeCopyFound");
+    assert!(event.text.contains("`quorate volume recover c --namespace a --from-node returned`"), "{}", event.text);
 
     relocate("2");
     put_node("old", "");
