@@ -267,9 +267,18 @@ impl Inputs {
             let limits = hard.iter().filter(|(name, _)| names.contains(*name));
             exhausted.extend(limits.map(|(name, total)| format!("{name}={total} of {}", quota.key)));
         }
-        let message =
-            format!("the clusters together need more than {}; raise it or scale down", listed(&exhausted, ", "));
-        (!exhausted.is_empty()).then(|| Note::new("QuotaExceeded", message))
+        if exhausted.is_empty() {
+            return None;
+        }
+
+        // The clusters of later stages may have the quota that the present stage lacks.
+        let advice = if self.stages_a_scale_down(namespace, unit) {
+            "raise it, or send the scale-down that waits for its stages with `quorate federation rollout approve --all`"
+        } else {
+            "raise it or scale down"
+        };
+        let message = format!("the clusters together need more than {}; {advice}", listed(&exhausted, ", "));
+        Some(Note::new("QuotaExceeded", message))
     }
 }
 

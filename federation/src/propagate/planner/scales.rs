@@ -64,6 +64,12 @@ impl Unit {
 }
 
 impl Inputs {
+    pub(super) fn stages_a_scale_down(&self, namespace: &str, unit: &Unit) -> bool {
+        let Some(progress) = unit.progress().filter(|progress| progress.good != progress.latest) else { return false };
+        let templates = self.staged_templates(namespace, unit);
+        templates.iter().any(|template| unit.held_replicas(template, progress.good).is_some())
+    }
+
     fn has_replicas(&self, key: &ObjectKey) -> bool {
         self.peers.values().any(|peer| {
             peer.link.copies.lock().entries.get(key).and_then(|entry| entry.copy.as_ref()?.replicas) > Some(0)
