@@ -16,6 +16,7 @@ import sys
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import cluster_apps as apps
@@ -199,8 +200,10 @@ class Administrator:
         self.attempt("kubectl", "-n", "shop", "delete", *names, "--timeout=30s")
 
     def undo(self, steps: str, *flags: str) -> None:
-        self.inherits = True
-        if self.do("quorate", "restore", "--namespace=shop", f"--to-time={timestamp(self.earlier(steps))}", "--yes", *flags) is not None:
+        printed = self.do("quorate", "restore", "--namespace=shop", f"--to-time={timestamp(self.earlier(steps))}", "--yes", *flags)
+        # One that fails may have restored a part.
+        self.inherits |= "nothing was changed" not in (printed or "")
+        if printed is not None:
             self.expect("commands: an undo succeeded, but its namespace is missing", lambda: self.must("kubectl", "get", "namespace/shop"))
 
     def pry(self) -> None:
@@ -214,6 +217,11 @@ class Administrator:
         told = "".join(self.attempt(*words, "-n", "shop", "-o", "json", "--kubeconfig=tenant").stdout for words in reads)
         if not self.inherits and any(base64.b64encode(f"of-tenant-{other}".encode()).decode() in told for other in range(self.tenant)):
             self.record.seen.append("limits: a tenant has read a former tenant's Secret")
+
+        # Otherwise the check above would pass for a tenant that can read nothing.
+        bound = self.attempt("kubectl", "-n", "shop", "get", "rolebinding/tenant", "-o", "jsonpath={.subjects[0].name}").stdout
+        if bound == f"tenant-{self.tenant}" and self.is_writing():
+            self.expect("limits: a tenant cannot read its own Secrets", lambda: not self.attempt(*reads[1], "-n", "shop", "--kubeconfig=tenant").returncode, until)
 
     # The store
 
@@ -248,7 +256,7 @@ class Administrator:
         if done.returncode:
             self.record.rewinds.pop()
 
-        self.inherits = True
+        self.inherits |= not done.returncode
         for member in self.members:
             if done.returncode:
                 member.set_aside(member.data / "store")
@@ -418,7 +426,8 @@ class Administrator:
             self.record.seen.append("commands: an upgrade succeeded, but a machine runs another binary")
 
     def finish_upgrade(self) -> None:
-        self.do("quorate", "upgrade", "--finish")
+        if self.do("quorate", "upgrade", "--finish") is not None:
+            self.expect("commands: a finished upgrade is still pending", lambda: "upgrade --finish" not in self.attempt("quorate", "status").stdout, until)
 
     # Volumes and nodes
 
@@ -486,6 +495,12 @@ class Administrator:
         if is_due and not done.returncode and "warning" not in (done.stdout + done.stderr).lower():
             self.record.seen.append("status: it is green while a member is down")
 
+        for node in (it for it in self.nodes.values() if not it.is_connected):
+            self.expect("status: a node that is cut off stays ready", partial(self.is_shown_as_down, node), until)
+
+    def is_shown_as_down(self, node: Node) -> bool:
+        return not re.search(rf"(?m)^{node.name} +\S+ +Ready", self.attempt("quorate", "status").stdout)
+
     def heal_members(self) -> None:
         for member in self.members:
             member.start()
@@ -514,8 +529,11 @@ class Administrator:
                 self.uncordon(node.name)
                 self.attempt("kubectl", "taint", "node", node.name, f"{OUT_OF_SERVICE}-")
             self.deploy()
-            if "superseded" in self.attempt("quorate", "volume", "list").stdout:
+            volumes = self.attempt("quorate", "volume", "list").stdout
+            if "superseded" in volumes:
                 self.recover_volumes()
+            elif "restoring" in volumes and (advice := re.findall("run `(quorate volume recover .*?)`", self.attempt("kubectl", "-n", "shop", "events").stdout)):
+                self.do(*advice[-1].split(), "--yes", WAIT)
             return bool(is_writing())
 
         self.expect("convergence: the database does not run", has_recovered)

@@ -95,8 +95,13 @@ $ (kubectl create namespace shop && kubectl label namespace shop pod-security.ku
 """
 
 
-def epilogue() -> str:
+def epilogue(drawn: list[str]) -> str:
     lines = ["! heal", note("healed")]
+    if any("leave eu --delete-copies" in step for step in drawn):
+        # That hands adopted objects back, and they would be in the way of the hub's copies.
+        handed_back = "deployments,statefulsets,cronjobs,secrets,rolebindings -l '!federation.quorate.io/managed'"
+        lines.append(do(f"kubectl -n legacy get placement/legacy deployment/web && on eu -n legacy delete {handed_back}"))
+
     for cluster in CLUSTERS:
         lines.append(do(f"kubectl get cluster {cluster} || {join(cluster)}"))
         lines += [do(f"quorate federation {verb} --undo {cluster}") for verb in ("pause", "drain")]
@@ -218,4 +223,4 @@ def steps(seed: int) -> list[str]:
 
 
 def script(drawn: list[str]) -> str:
-    return "\n".join([PROLOGUE, *drawn, "", epilogue()])
+    return "\n".join([PROLOGUE, *drawn, "", epilogue(drawn)])
