@@ -11,7 +11,6 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -30,6 +29,12 @@ QUIET, CONFIRMING_QUIET = 1.5, 4.0
 PATIENCE = 18
 MAX_REPEATS = 40
 RUNS = itertools.count()
+OUTCOMES = {
+    "same": "histories that agree to their end",
+    "listed": "ended by a listed difference",
+    "once": "with a difference that did not recur",
+    "unexplained": "with an unexplained difference",
+}
 
 
 class Differs(Exception):
@@ -48,13 +53,12 @@ class Run:
         self.titles: list[str] = []
         self.is_cut_short = False
 
-    def unlisted(self, lines: Iterable[str], *, is_final: bool) -> list[str]:
-        ours, _ = self.sides[0].snapshot(self.namespace)
-        return known.unlisted(lines, ours, is_final=is_final)
+    def state(self, side: Side) -> known.State:
+        return self.normaliser.state(*side.snapshot(self.namespace))
 
     def compare(self) -> list[str]:
-        ours, theirs = (self.normaliser.state(*side.snapshot(self.namespace)) for side in self.sides)
-        return self.unlisted(differences(ours, theirs), is_final=False)
+        ours, theirs = map(self.state, self.sides)
+        return known.unlisted(differences(ours, theirs), ours, is_final=False)
 
     def settle(self, step: Step) -> None:
         seen, since, found = None, 0.0, None
@@ -76,7 +80,7 @@ class Run:
                 self.sides[1].nudge(self.namespace, str(len(self.titles)))
                 is_nudged = True
             if found and silence >= PATIENCE:
-                unlisted = self.unlisted(found, is_final=True)
+                unlisted = known.unlisted(found, self.state(self.sides[0]), is_final=True)
                 raise Differs(*unlisted) if unlisted else DiffersAsListed
             time.sleep(0.1)
 
@@ -136,19 +140,25 @@ def main(quorate: str, peers: str, *chosen: str) -> None:
     sides = start(quorate, Path(peers))
 
     def judge(seed: int) -> str:
-        for quiet in (QUIET, CONFIRMING_QUIET):
-            run = Run(sides, seed, quiet)
-            if not (account := run.play(history(seed))):
-                return "listed" if run.is_cut_short else "same"
-        print(f"seed {seed}:\n{account}\n", flush=True)
-        return "unexplained"
+        run = Run(sides, seed, QUIET)
+        first = run.play(history(seed))
+        if not first:
+            return "listed" if run.is_cut_short else "same"
+
+        if account := Run(sides, seed, CONFIRMING_QUIET).play(history(seed)):
+            print(f"seed {seed}:\n{account}\n", flush=True)
+            return "unexplained"
+        print(f"seed {seed}, only in its first run:\n{first}\n", flush=True)
+        return "once"
 
     seeds = [int(seed) for seed in chosen] or range(FIRST, FIRST + HISTORIES)
     print(f"seeds {seeds[0]} to {seeds[-1]}", flush=True)
     with ThreadPoolExecutor(JOBS) as pool:
         counts = Counter(pool.map(judge, seeds))
-    print(f"histories: {len(seeds)}; ended by a listed difference: {counts['listed']}; with an unexplained difference: {counts['unexplained']}", flush=True)
-    sys.exit(bool(counts["unexplained"]))
+    print(*(f"{text}: {counts[outcome]}" for outcome, text in OUTCOMES.items()), sep="\n", flush=True)
+
+    # A run in which many histories end early, or differ by chance, has compared too little.
+    sys.exit(counts["unexplained"] > 0 or not chosen and counts["same"] < 0.8 * len(seeds))
 
 
 if __name__ == "__main__":

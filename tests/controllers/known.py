@@ -8,56 +8,74 @@ from pathlib import Path
 from nodes import is_ready
 from side import Object
 
+#: Ours, from `Normaliser.state`.
+State = dict[str, list[Object]]
+
 
 @dataclass(frozen=True)
 class Difference:
     #: For the lines of `normal.differences`.
     pattern: str
-    #: What our objects must show.
-    applies: Callable[[list[Object]], bool] = lambda _: True
+    #: What the objects that the line names must show.
+    applies: Callable[[re.Match[str], State], bool] = lambda _line, _ours: True
     #: The sides may go separate ways after it, so it ends its history.
     is_final: bool = False
 
 
-def of_kind(objects: list[Object], kind: str) -> list[Object]:
-    return [it for it in objects if it["kind"] == kind]
+def is_terminating(pod: str, ours: State) -> bool:
+    return any("deletionTimestamp" in it["metadata"] for it in ours.get(f"Pod {pod}", []))
 
 
-def has_terminating_pod(objects: list[Object]) -> bool:
-    return any("deletionTimestamp" in pod["metadata"] for pod in of_kind(objects, "Pod"))
+def is_recreating(line: re.Match[str], ours: State) -> bool:
+    """Ours must say that it is complete just when it is."""
+    [found] = ours[f"Deployment {line['name']}"]
+    counts = {found["status"].get(field, 0) for field in ("replicas", "updatedReplicas", "availableReplicas")}
+    [progress] = [it for it in found["status"]["conditions"] if it["type"] == "Progressing"]
+    is_complete = counts == {found["spec"]["replicas"]}
+    return found["spec"]["strategy"]["type"] == "Recreate" and (not is_complete or progress["reason"] == "NewReplicaSetAvailable")
 
 
-def has_waiting_set(objects: list[Object]) -> bool:
-    """An ordered StatefulSet has a pod that is not available."""
-    pods = of_kind(objects, "Pod")
-    for found in of_kind(objects, "StatefulSet"):
-        own = [pod for pod in pods if pod["metadata"]["labels"]["app"] == found["metadata"]["name"]]
-        is_waiting = found["spec"].get("minReadySeconds") or any("deletionTimestamp" in pod["metadata"] or not is_ready(pod) for pod in own)
-        if is_waiting and found["spec"]["podManagementPolicy"] == "OrderedReady":
-            return True
+def keeps_attached(line: re.Match[str], ours: State) -> bool:
+    """Each volume has the name of its pod, after `NS-`."""
+    if line["nodes"]:
+        own, theirs = (set(re.findall(r"\^NS-([\w-]+)", side)) for side in line["nodes"].split(", upstream "))
+        return own > theirs and all(is_terminating(pod, ours) for pod in own - theirs)
+
+    is_behind = not line["theirs"] or int(line["ours"] or 0) < int(line["theirs"])
+    return is_behind and is_terminating(line["pod"] or line["former"], ours)
+
+
+def waits_in_order(line: re.Match[str], ours: State) -> bool:
+    """The claim's set deletes what it scales away, and is held up by a pod that is not available."""
+    pods = [pod for key, found in ours.items() if key.startswith(f"Pod {line['set']}-") for pod in found]
+    is_unhealthy = any("deletionTimestamp" in pod["metadata"] or not is_ready(pod) for pod in pods)
+
+    for spec in (it["spec"] for it in ours.get(f"StatefulSet {line['set']}", [])):
+        if spec["podManagementPolicy"] == "OrderedReady" and spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete":
+            return is_unhealthy or bool(spec.get("minReadySeconds"))
     return False
 
 
-def has_recreating_deployment(objects: list[Object]) -> bool:
-    return any(found["spec"]["strategy"]["type"] == "Recreate" for found in of_kind(objects, "Deployment"))
-
-
 KNOWN = {
-    "Nodes have no `node.alpha.kubernetes.io/ttl`.": Difference(r"^Node .*\.node\.alpha\.kubernetes\.io/ttl: absent"),
-    "A disruption budget that cannot be computed has an `observedGeneration`.": Difference(r"^PodDisruptionBudget .*observedGeneration: \d+, upstream absent"),
-    "An autoscaler words a missing metric differently.": Difference(r"^HorizontalPodAutoscaler .*\.ScalingActive\.message: .*unable to compute"),
+    "Nodes have no `node.alpha.kubernetes.io/ttl`.": Difference(r"Node .*\.node\.alpha\.kubernetes\.io/ttl: absent"),
+    "A disruption budget that cannot be computed has an `observedGeneration`.": Difference(r"PodDisruptionBudget .*observedGeneration: \d+, upstream absent"),
+    "An autoscaler words a missing metric differently.": Difference(r"HorizontalPodAutoscaler .*\.ScalingActive\.message: .*unable to compute"),
     "A `NoExecute` taint leaves finished and terminating pods alone.": Difference(
-        r"^Pod .*\.DisruptionTarget(: absent, upstream .*Taint|\.(message|reason): .*, upstream .*Taint|\.observedGeneration: .*, upstream 2|\.lastTransitionTime)",
-        has_terminating_pod,
+        r"Pod (?P<pod>\S+)\.status\.conditions\.DisruptionTarget"
+        r"((: absent|\.message: .*|\.reason: .*), upstream .*Taint|\.observedGeneration: .*, upstream 2|\.lastTransitionTime)",
+        lambda line, ours: is_terminating(line["pod"], ours),
     ),
     "After `Recreate`, a Deployment reports the progress of its new pods.": Difference(
-        r"^Deployment .*\.Progressing\.(message|reason): .*, upstream .*(successfully progressed|NewReplicaSetAvailable)", has_recreating_deployment
+        r"Deployment (?P<name>\w+)\..*\.Progressing\.(message|reason): .*, upstream .*(successfully progressed|NewReplicaSetAvailable)", is_recreating
     ),
     "A volume stays attached until its pod has finished or is gone.": Difference(
-        r"^Node .*\.volumesAttached: \[|^VolumeAttachment .*upstream absent|^deleted VolumeAttachment .*upstream [\[\d]", has_terminating_pod, is_final=True
+        r"Node .*\.volumesAttached: (?P<nodes>.*)|VolumeAttachment NS-(?P<pod>\S+): 1 objects, upstream absent"
+        r"|deleted VolumeAttachment NS-(?P<former>\S+): (absent|(?P<ours>\d+)), upstream \[?(?P<theirs>\d+)",
+        keeps_attached,
+        is_final=True,
     ),
     "The owners of a StatefulSet's claims follow its replicas at once.": Difference(
-        r"^PersistentVolumeClaim .*\.ownerReferences", has_waiting_set, is_final=True
+        r"PersistentVolumeClaim data-(?P<set>\w+)-\d+\.metadata\.ownerReferences", waits_in_order, is_final=True
     ),
 }
 
@@ -68,7 +86,11 @@ def check_documented() -> None:
     assert not missing, f"docs/compatibility.md lacks {missing}"
 
 
-def unlisted(lines: Iterable[str], ours: list[Object], *, is_final: bool) -> list[str]:
+def unlisted(lines: Iterable[str], ours: State, *, is_final: bool) -> list[str]:
     """Those that no difference of this sort explains."""
-    patterns = [it.pattern for it in KNOWN.values() if it.is_final == is_final and it.applies(ours)]
-    return [line for line in lines if not any(re.search(pattern, line) for pattern in patterns)]
+
+    def explains(known: Difference, line: str) -> bool:
+        match = re.match(known.pattern, line)
+        return known.is_final == is_final and match is not None and known.applies(match, ours)
+
+    return [line for line in lines if not any(explains(known, line) for known in KNOWN.values())]
