@@ -134,7 +134,7 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     }
     let rollout = Rollout::new(deployment, claim.owned, now);
     if deployment.is_deleting() {
-        return status::settled(&rollout, Vec::new());
+        return status::settled(&rollout, revision::of_existing(&rollout));
     }
     if deployment.spec.paused || scale::is_wanted(&rollout) {
         let mut actions = revision::of_existing(&rollout);

@@ -15,7 +15,8 @@ use crate::plan::{Action, Event, Target};
 pub(super) fn resize(deployment: &Deployment, set: &ReplicaSet, size: i32) -> Vec<Action> {
     let sizes = revision::sizes(deployment);
     let known = sizes.iter().all(|(key, value)| set.annotations().get(key) == Some(value));
-    if known && set.replicas() == size {
+    // Only sets with pods are scaled by their annotations.
+    if set.replicas() == size && (known || size == 0) {
         return Vec::new();
     }
     let annotations: std::collections::BTreeMap<_, _> = sizes.into_iter().collect();

@@ -348,6 +348,27 @@ fn a_deployment_that_is_being_deleted_reports_no_pause() {
 }
 
 #[test]
+fn a_return_to_an_empty_set_changes_only_its_revision_also_during_a_deletion() {
+    for is_deleted in [false, true] {
+        let mut scene = Scene::new(deployment(1, json!(1), json!(0)));
+        scene.settle();
+        for change in [json!({"template": template(1)}), json!({"paused": true, "replicas": 0})] {
+            scene.change(&json!({"spec": change}));
+            scene.settle();
+        }
+        if is_deleted {
+            let address = Address::new("apps", "deployments", "a", "web");
+            scene.world.delete(&address, &json!({"propagationPolicy": "Foreground"})).unwrap();
+        }
+
+        scene.change(&json!({"spec": {"template": template(0)}}));
+        scene.pass();
+        let first = scene.sets().into_iter().find(|set| revision::of_set(set) == 3).unwrap();
+        assert_eq!(first.annotations()[revision::DESIRED], "1");
+    }
+}
+
+#[test]
 fn scaling_in_the_middle_of_a_roll_is_proportional() {
     let mut scene = Scene::new(deployment(10, json!(3), json!(2)));
     scene.settle();
