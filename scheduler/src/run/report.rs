@@ -49,6 +49,8 @@ pub(crate) struct Reporter {
 struct Told {
     message: String,
     at: Instant,
+    /// Its note, until the pod's place in the queue is reached.
+    waiting: Option<Box<Note>>,
 }
 
 #[derive(Clone, Debug)]
@@ -122,14 +124,19 @@ impl Reporter {
     /// The condition once per message, the event again and again, but not at each attempt.
     pub(super) fn unschedulable(&self, pod: &PodInfo, message: &str) {
         let now = self.clock.now();
-        let last = self.told().get(&pod.key).filter(|last| last.message == message).map(|last| last.at);
-        if last.is_some_and(|at| now < at + REPEAT_AFTER) {
+        let mut told = self.told();
+        let last = told.get(&pod.key);
+        let repeated = last.filter(|last| last.message == message);
+        if repeated.is_some_and(|last| now < last.at + REPEAT_AFTER || last.waiting.is_some()) {
             return;
         }
-        let outcome = if last.is_some() { Outcome::StillUnschedulable } else { Outcome::Unschedulable };
-        self.told().insert(pod.key.clone(), Told { message: message.to_owned(), at: now });
-        if !self.tell(pod, outcome, message.to_owned()) {
-            self.forget(&pod.key);
+
+        let outcome = if repeated.is_some() { Outcome::StillUnschedulable } else { Outcome::Unschedulable };
+        let note = Note::new(pod, outcome, message.to_owned());
+        // Each node that joins changes the message of every waiting pod, and a new pod must not queue behind all those.
+        let has_place = last.is_some_and(|last| last.waiting.is_some());
+        if has_place || self.send(note.clone()) {
+            told.insert(pod.key.clone(), Told { message: message.to_owned(), at: now, waiting: Some(Box::new(note)) });
         }
     }
 
@@ -152,21 +159,41 @@ impl Reporter {
         self.told().remove(key);
     }
 
-    fn tell(&self, pod: &PodInfo, outcome: Outcome, text: String) -> bool {
-        let (key, uid, resource_version) = (pod.key.clone(), pod.uid.clone(), pod.resource_version.clone());
-        let scheduler_name = pod.scheduler_name.clone();
-        let waits_since = pod.waits_since.clone();
-        let queued =
-            self.queue.try_send(Note { key, uid, resource_version, scheduler_name, waits_since, outcome, text });
-        if let Err(error) = &queued {
-            tracing::debug!(pod = %pod.key.1, %error, "a note was dropped");
+    fn tell(&self, pod: &PodInfo, outcome: Outcome, text: String) {
+        self.send(Note::new(pod, outcome, text));
+    }
+
+    /// Returns whether there was a place in the queue.
+    fn send(&self, note: Note) -> bool {
+        self.queue.try_send(note).inspect_err(|error| tracing::debug!(%error, "a note was dropped")).is_ok()
+    }
+
+    /// What is to be written in the place of a queued note. `None` if its pod no longer waits.
+    fn latest(&self, queued: Note) -> Option<Note> {
+        if !matches!(queued.outcome, Outcome::Unschedulable | Outcome::StillUnschedulable) {
+            return Some(queued);
         }
-        queued.is_ok()
+        self.told().get_mut(&queued.key)?.waiting.take().map(|note| *note)
+    }
+}
+
+impl Note {
+    fn new(pod: &PodInfo, outcome: Outcome, text: String) -> Self {
+        Self {
+            key: pod.key.clone(),
+            uid: pod.uid.clone(),
+            resource_version: pod.resource_version.clone(),
+            scheduler_name: pod.scheduler_name.clone(),
+            waits_since: pod.waits_since.clone(),
+            outcome,
+            text,
+        }
     }
 }
 
 impl Writer {
-    async fn write(&self, note: Note) {
+    async fn write(&self, queued: Note) {
+        let Some(note) = self.reporter.latest(queued) else { return };
         if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await && self.reporter.is_latest(&note)
         {
             self.reporter.forget(&note.key);

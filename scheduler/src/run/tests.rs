@@ -256,6 +256,23 @@ async fn the_condition_of_an_unschedulable_pod_is_written_again_after_a_failure_
 }
 
 #[tokio::test(start_paused = true)]
+async fn of_the_messages_that_wait_for_one_pod_only_the_last_is_written() {
+    let patches = Arc::new(Mutex::new(0));
+    let counter = Arc::clone(&patches);
+    let mut stage = stage(client(move |request| {
+        *counter.lock().unwrap() += usize::from(request.uri().path().ends_with("/status"));
+        Some(json_answer(200, &json!({})))
+    }));
+
+    for nodes in 0..100 {
+        stage.scheduler.reporter.unschedulable(&pod("x", "x", "", "1"), &format!("0/{nodes} nodes are available"));
+    }
+    stage.pass(Duration::from_secs(1)).await;
+    assert_eq!(*patches.lock().unwrap(), 1);
+    stage.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn notes_that_hang_hold_nothing_up() {
     let bound = Arc::new(tokio::sync::watch::Sender::new(0));
     let mut bindings = bound.subscribe();
