@@ -19,7 +19,7 @@ import nodes
 from harness.namespaces import loopback_up, run_isolated
 from histories import Step, history
 from normal import Normaliser, differences
-from side import Side, path, until
+from side import CLUSTER_SCOPED, Side, path, until
 
 FIRST, HISTORIES, JOBS = (int(os.environ.get(name) or default) for name, default in [("FIRST", random.randrange(10**9)), ("HISTORIES", 100), ("JOBS", 16)])
 #: Seconds without a change after which equal sides have settled: in the first run, and in the one that confirms a difference.
@@ -27,6 +27,8 @@ FIRST, HISTORIES, JOBS = (int(os.environ.get(name) or default) for name, default
 QUIET, CONFIRMING_QUIET = 1.5, 4.0
 #: Seconds without a change after which they differ. Upstream's volume binder works every 15 s.
 PATIENCE = 18
+#: While a pod has had no attempt. It waits behind the unschedulable pods of all histories, which upstream reports one by one.
+SCHEDULING_PATIENCE = 120
 MAX_REPEATS = 40
 RUNS = itertools.count()
 OUTCOMES = {
@@ -60,6 +62,10 @@ class Run:
         ours, theirs = map(self.state, self.sides)
         return known.unlisted(differences(ours, theirs), ours, is_final=False)
 
+    def is_scheduling(self) -> bool:
+        pods = (pod for side in self.sides for pod in side.all("Pod", self.namespace))
+        return any(not pod["spec"].get("nodeName") and not pod["status"].get("conditions") for pod in pods)
+
     def settle(self, step: Step) -> None:
         seen, since, found = None, 0.0, None
         is_nudged = False
@@ -79,7 +85,7 @@ class Run:
             if found and not is_nudged:
                 self.sides[1].nudge(self.namespace, str(len(self.titles)))
                 is_nudged = True
-            if found and silence >= PATIENCE:
+            if found and silence >= (SCHEDULING_PATIENCE if self.is_scheduling() else PATIENCE):
                 unlisted = known.unlisted(found, self.state(self.sides[0]), is_final=True)
                 raise Differs(*unlisted) if unlisted else DiffersAsListed
             time.sleep(0.1)
@@ -118,7 +124,8 @@ class Run:
     def clean_up(self) -> None:
         for side in self.sides:
             side.request("DELETE", path("Namespace", name=self.namespace))
-            side.request("DELETE", path("Pod", self.namespace), {"gracePeriodSeconds": 0})
+            for kind in {it["kind"] for it in side.snapshot(self.namespace)[0]} - set(CLUSTER_SCOPED):
+                side.request("DELETE", path(kind, self.namespace), {"gracePeriodSeconds": 0})
             for kind in ("Node", "PersistentVolume", "VolumeAttachment"):
                 for found in side.all(kind, self.namespace):
                     side.request("DELETE", path(kind, name=found["metadata"]["name"]))

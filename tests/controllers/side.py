@@ -62,7 +62,9 @@ class Side:
         until(f"the API of {name}", lambda: self.api.call("GET", path("Namespace", name="default")))
         if upstream:
             timers = [GRACE_PERIOD, "--node-startup-grace-period=24h", "--node-monitor-period=1s", "--horizontal-pod-autoscaler-sync-period=1s"]
-            self.spawn("controllers.log", upstream / "kube-controller-manager", f"--kubeconfig={kubeconfig}", *FAST, *timers)
+            # It would fall behind. Each history deletes its own objects.
+            without = "--controllers=*,-namespace-controller"
+            self.spawn("controllers.log", upstream / "kube-controller-manager", f"--kubeconfig={kubeconfig}", without, *FAST, *timers)
             self.spawn("scheduler.log", upstream / "kube-scheduler", f"--kubeconfig={kubeconfig}", *FAST)
 
         self.lock = threading.Lock()
