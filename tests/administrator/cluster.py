@@ -173,6 +173,8 @@ class Administrator:
         time.sleep(1.1 - time.time() % 1)
         self.marks += [int(time.time())] * (verb != "wait")
         self.say(line)
+        for node in self.nodes.values():
+            node.learn(self.members)
         getattr(self, verb)(*arguments)
 
     def wait(self, seconds: str) -> None:
@@ -511,6 +513,7 @@ class Administrator:
         self.is_bucket_broken = False
         for node in self.nodes.values():
             node.connect(True)
+            node.join_anew_if_lost(self.members)
             node.power_on()
             self.attempt("kubectl", "taint", "node", node.name, f"{OUT_OF_SERVICE}-")
 

@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -28,6 +29,9 @@ S3 = [f"--s3-endpoint=http://127.0.0.1:{bucket.PROXY_PORT}", "--s3-credentials-f
 #: No namespace admits a privileged pod.
 POLICY = {"apiVersion": "pod-security.admission.config.k8s.io/v1", "kind": "PodSecurityConfiguration", "defaults": {"enforce": "baseline"}}
 ADMISSION = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration", "plugins": [{"name": "PodSecurity", "configuration": POLICY}]}
+
+#: Seconds from the start of a join until a node knows the member. The manual says that it asks every 10 s.
+LEARNING = 20
 
 UNANSWERED = (OSError, HTTPException, RequestFailed)
 until = Waiter(90, pause=0.5, tolerate=(*UNANSWERED, LookupError, commands.CommandFailed))
@@ -77,6 +81,7 @@ class Member:
     def __post_init__(self) -> None:
         self.name = f"m{self.number}"
         self.program = install(self.program, self.name)
+        self.created = time.time()
         self.host = f"172.30.0.{100 + self.number}"
         self.address, self.peer = f"{self.host}:6443", f"{self.host}:2380"
         self.data = Path(self.name).resolve()
@@ -153,9 +158,11 @@ def found_cluster(program: str) -> list[Member]:
 class Node(Machine):
     def __init__(self, number: int, program: str, members: list[Member], token: str) -> None:
         super().__init__(number, install(program, f"n{number}"))
-        join = ["--join", ",".join(it.address for it in members)]
+        #: The addresses of its `--join`, and those that it has had the time to learn.
+        self.join = [it.address for it in members]
+        self.known = set(self.join)
         self.token = token
-        self.words = ["node", *join, *self.common_flags(), f"--node-address={self.addresses[0]}", "--kubelet-paths=false", "--allow-upgrades"]
+        self.words = ["node", *self.common_flags(), f"--node-address={self.addresses[0]}", "--kubelet-paths=false", "--allow-upgrades"]
         self.is_connected = True
 
     def is_running(self) -> bool:
@@ -163,7 +170,19 @@ class Node(Machine):
 
     def power_on(self) -> None:
         if not self.is_running():
-            self.spawn(*self.words, "--token", self.token)
+            self.spawn(*self.words, "--join", ",".join(self.join), "--token", self.token)
+
+    def learn(self, members: list[Member]) -> None:
+        if self.is_connected and self.is_running() and self.known & {it.address for it in members}:
+            self.known |= {it.address for it in members if time.time() - it.created > LEARNING}
+
+    def join_anew_if_lost(self, members: list[Member]) -> None:
+        """As the manual says, if every member that it knew has been replaced."""
+        if not self.known & {it.address for it in members}:
+            self.join = [it.address for it in members]
+            self.known = set(self.join)
+            if self.is_running():
+                self.stop(signal.SIGTERM)
 
     def connect(self, is_connected: bool) -> None:
         run("ip", "link", "set", self.name, *(["master", "lan"] if is_connected else ["nomaster"]))
