@@ -77,7 +77,13 @@ def lost_entries(record: Record) -> Iterator[str]:
 def lost_writes(record: Record) -> Iterator[str]:
     histories: dict[str, list[tuple[float, int]]] = {}
     began = 0.0
+    highest: dict[str, int] = {}
     for write in record.writes:
+        # A run counts in its memory, so a lower count of the same run is a report that was overtaken.
+        if write.count <= highest.get(write.run, 0):
+            continue
+        highest[write.run] = write.count
+
         if write.data not in histories:
             if histories and not any(began <= at <= write.at for at in record.fresh_starts):
                 yield "data: the database started on an empty volume"

@@ -26,6 +26,9 @@ class Checks(unittest.TestCase):
         for count, recoveries, expected in [(4, [], []), (3, [], ["data"]), (3, [Consent(4, 2.5)], []), (2, [Consent(4, 2.5)], ["data"])]:
             self.assertEqual(broken(Record(writes=[*WRITES, Write(5, "second", "data", count)], recoveries=recoveries)), expected, count)
 
+    def test_reports_of_one_run_may_overtake_each_other(self) -> None:
+        self.assertEqual(broken(Record(writes=[*WRITES, Write(4, "first", "data", 5), Write(5, "first", "data", 4)])), [])
+
     def test_the_database_starts_empty_only_after_its_claim_was_given_up(self) -> None:
         writes = [*WRITES, Write(5, "second", "other data", 1)]
         self.assertEqual(broken(Record(writes=writes, fresh_starts=[0])), ["data"])
