@@ -270,7 +270,9 @@ class Administrator:
         self.heal_members()
 
     def has_uploaded(self, at: float) -> Callable[[], object]:
-        return lambda: any(found >= timestamp(at) for found in re.findall(r"s3://.*restorable to ([\dT:-]+Z)", self.attempt("quorate", "status").stdout))
+        """Whether or not a trial restore has had its turn."""
+        pattern = r"s3://.*(?:restorable|written up) to ([\dT:-]+Z)"
+        return lambda: any(found >= timestamp(at) for found in re.findall(pattern, self.attempt("quorate", "status").stdout))
 
     def recover(self) -> None:
         """All members but one are lost, and others join in their place."""
