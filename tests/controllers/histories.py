@@ -102,7 +102,7 @@ class Generator:
         self.random = random.Random(seed)
         self.pick = self.random.choice
         self.workloads: dict[str, str] = {}
-        #: Deployments whose surge upstream would fill with pods if they were scaled during a rollout.
+        #: Deployments whose surge upstream would fill with pods if they were scaled or paused during a rollout.
         self.unscalable: set[str] = set()
         self.in_foreground: set[str] = set()
         self.containers: dict[str, Object] = {}
@@ -179,7 +179,7 @@ class Generator:
         container = self.containers[name] | {"image": pick([next(self.images), next(self.images), "v0", nodes.BAD_IMAGE])}
         edits = [{"template": {"spec": {"containers": [container]}}}] * 3
         edits += [{"replicas": pick([0, 1, 2, 3, 5])}] * 2 * self.can_scale(name)
-        edits += [{"paused": pick([True, False])}] * (kind == "Deployment")
+        edits += [{"paused": pick([True, False])}] * (kind == "Deployment" and self.can_scale(name))
         unready = on_pod("make unready", name, lambda side, pod: nodes.report(side, pod, "Running", False))
         return pick([patch(kind, name, {"spec": pick(edits)})] * 5 + [unready, on_pod("evict", name, evict)])
 
