@@ -149,6 +149,9 @@ class Administrator:
     def place_again(self, namespace: str) -> str:
         flags = [f"--divide {self.weights()}", "--clusters eu", "--clusters us", "--clusters eu,us", "--failover-after 6s", "--move-claims"]
         flags += [f"--divide {it}" for it in flags[1:]]
+        # An adopted namespace has the strategy Duplicate, so this would ask for everything to run twice.
+        if namespace == "legacy":
+            flags.remove("--clusters eu,us")
         return self.federation(f"place {namespace} {self.pick(flags)}", f"kubectl -n {namespace} get placement {namespace} && ")
 
     def move(self, _: str) -> str:
