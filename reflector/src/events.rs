@@ -186,8 +186,8 @@ impl Recorder {
     }
 
     /// Remembers so many events, and counts a repetition in the stored event. A core event repeats one with the same
-    /// object, field path, type, reason and message. A series ignores the message, and compares the action and
-    /// the object's resourceVersion.
+    /// object, field path, type, reason and message. A series compares the object's resourceVersion in
+    /// place of the field path.
     pub fn aggregating(self, remembered: usize) -> Self {
         Self { remembered, ..self }
     }

@@ -18,8 +18,9 @@ impl Key {
             [&object.uid, &object.kind, &object.namespace, &object.name, &object.field_path, &event.component]
                 .map(|part| part.as_deref().unwrap_or_default());
         let version = object.resource_version.as_deref().unwrap_or_default();
-        let (field, detail) = if is_series { (version, event.action) } else { (field, event.message.as_str()) };
-        Self(event.severity, [uid, kind, namespace, name, field, component, &event.reason, detail].join("\n").into())
+        let part = if is_series { version } else { field };
+        let parts = [uid, kind, namespace, name, part, component, &event.reason, event.action, &event.message];
+        Self(event.severity, parts.join("\n").into())
     }
 }
 

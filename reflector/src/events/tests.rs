@@ -49,7 +49,7 @@ async fn a_series_is_written_as_kubes_recorder_writes_it() {
     kube::runtime::events::Recorder::new(kube, reporter).publish(&event, &pod()).await.unwrap_err();
     let (now, recorder) = (clock.wall(), Recorder::series(client, "c", "i").aggregating(8));
     recorder.publish(failed("a")).await;
-    recorder.publish(failed("b")).await;
+    recorder.publish(failed("a")).await;
     recorder.publish(failed("a").unique().reported_by("other".into())).await;
     clock.sleep(Duration::from_secs(360)).await;
     recorder.publish(failed("a")).await;
@@ -67,15 +67,15 @@ async fn a_series_is_written_as_kubes_recorder_writes_it() {
 }
 
 #[tokio::test]
-async fn an_event_about_a_changed_object_starts_a_new_series() {
+async fn another_message_or_a_changed_object_starts_a_new_series() {
     let (client, seen) = served(&[]);
     let recorder = Recorder::series(client, "c", "i").aggregating(8);
-    for (version, message) in [("1", "a"), ("2", "b")] {
+    for (version, message) in [("1", "a"), ("1", "b"), ("2", "b")] {
         let pod = ObjectReference { resource_version: Some(version.to_owned()), ..pod() };
         recorder.publish(Event::new(pod, Severity::Warning, "Failed", message)).await;
     }
     let written: Vec<_> = seen().iter().map(|seen| format!("{} {}", &seen.line[..4], seen.body["note"])).collect();
-    assert_eq!(written, [r#"POST "a""#, r#"POST "b""#]);
+    assert_eq!(written, [r#"POST "a""#, r#"POST "b""#, r#"POST "b""#]);
 }
 
 #[tokio::test]
