@@ -157,8 +157,11 @@ impl Objects {
 
     /// The services whose addresses a pod of `namespace` finds in its environment: by name, the API's own first.
     pub fn services(&self, namespace: &str) -> BTreeMap<String, Arc<PlainService>> {
+        let listed = self.services.within(namespace).filter(|_| !self.services.is_empty());
+        let candidates = listed.unwrap_or_else(|| self.all_services());
+
         let mut found = BTreeMap::new();
-        for service in self.all_services() {
+        for service in candidates.into_iter().chain(self.services.get("default", "kubernetes")) {
             let (Some(name), Some(place)) = (&service.metadata.name, &service.metadata.namespace) else { continue };
             let is_api = place == "default" && name == "kubernetes";
             if place == namespace || (is_api && !found.contains_key(name)) {

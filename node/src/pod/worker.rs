@@ -160,6 +160,7 @@ struct Worker {
     last_report_deadline: Option<Timestamp>,
     /// Until the first status is written: when it is due.
     first_report: report::FirstReport,
+    last_report: report::LastReport,
     /// See [`Shared::fleet_turns`].
     turn: Option<OwnedSemaphorePermit>,
     resize: Resize,
@@ -218,6 +219,7 @@ impl Worker {
             throttled_until: None,
             last_report_deadline: None,
             first_report: report::FirstReport::default(),
+            last_report: report::LastReport::default(),
             turn: None,
             resize: Resize::of(&pod),
             sidecar_hooks: BTreeMap::new(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::header::{ACCEPT, HeaderValue};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
 use kube::api::{Api, Patch, PatchParams};
 use quorate_env::clock::Instant;
 use quorate_node_network::events::Level;
@@ -41,6 +41,31 @@ impl FirstReport {
         let due = *self.0.insert(self.0.map_or(latest, |due| due.min(latest)));
         (is_starting && now < due).then(|| due - now)
     }
+}
+
+/// When the status of a pod that is stopping is due, if its only news is the generation of the deletion.
+#[derive(Debug, Default)]
+pub(super) struct LastReport(Option<Instant>);
+
+impl LastReport {
+    /// How long `shown` may wait for the status of the pod's end.
+    fn delay(&mut self, reported: &PodStatus, shown: &PodStatus, now: Instant) -> Option<Duration> {
+        let due = *self.0.get_or_insert(now + GATHER);
+        (now < due && !has_news(reported, shown)).then(|| due - now)
+    }
+}
+
+/// Whether the phase, a condition or a container's state has changed. `reported` may be in the API's form.
+fn has_news(reported: &PodStatus, shown: &PodStatus) -> bool {
+    let is_known = |own: &PodCondition| {
+        reported.conditions.iter().flatten().any(|known| known.type_ == own.type_ && known.status == own.status)
+    };
+    let state = |own: &ContainerStatus| {
+        (own.ready, own.restart_count, own.state.as_ref().is_some_and(|state| state.terminated.is_some()))
+    };
+    reported.phase != shown.phase
+        || !shown.conditions.iter().flatten().all(is_known)
+        || all(reported).map(state).ne(all(shown).map(state))
 }
 
 impl Worker {
@@ -88,6 +113,11 @@ impl Worker {
         let is_first = self.reported.as_ref().is_none_or(|reported| reported.start_time.is_none());
         let delay = self.first_report.delay(&shown, self.shared.fleet_turns.is_some(), now);
         if let Some(delay) = delay.filter(|_| is_first && !self.memory.busy.is_empty()) {
+            return Err(delay);
+        }
+        let is_stopping = desired.pod.metadata.deletion_timestamp.is_some() && !self.memory.busy.is_empty();
+        let reported = self.reported.as_ref().filter(|_| is_stopping && !self.drift.needs_write);
+        if let Some(delay) = reported.and_then(|reported| self.last_report.delay(reported, &shown, now)) {
             return Err(delay);
         }
         let api: Api<Pod> = Api::namespaced(self.runner.client.clone(), &self.key.namespace);
@@ -215,4 +245,31 @@ fn all(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
 
 fn waiting_reason(container: &ContainerStatus) -> Option<&str> {
     container.state.as_ref()?.waiting.as_ref()?.reason.as_deref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(generation: i64, ready: &str, state: &str) -> PodStatus {
+        let container =
+            json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {state: {}}});
+        let conditions = json!([{"type": "Ready", "status": ready, "observedGeneration": generation}]);
+        let status = json!({
+            "phase": "Running", "observedGeneration": generation, "conditions": conditions, "containerStatuses": [container],
+        });
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn only_the_generation_of_a_deletion_waits_for_the_end_of_the_pod() {
+        let now = quorate_env::Clock::real().now();
+        let reported = status(1, "True", "running");
+        let mut last = LastReport::default();
+
+        assert_eq!(last.delay(&reported, &status(2, "True", "running"), now), Some(GATHER));
+        assert_eq!(last.delay(&reported, &status(2, "False", "running"), now), None);
+        assert_eq!(last.delay(&reported, &status(2, "True", "terminated"), now), None);
+        assert_eq!(last.delay(&reported, &status(2, "True", "running"), now + GATHER), None);
+    }
 }
