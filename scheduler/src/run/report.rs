@@ -154,6 +154,16 @@ impl Reporter {
         self.told().get(&note.key).is_some_and(|last| last.message == note.text)
     }
 
+    /// The note that waits writes the condition, or else the pod's next attempt does.
+    fn not_written(&self, note: &Note) {
+        let mut told = self.told();
+        let Some(last) = told.get_mut(&note.key).filter(|last| last.message == note.text) else { return };
+        match &mut last.waiting {
+            Some(waiting) => waiting.outcome = Outcome::Unschedulable,
+            None => drop(told.remove(&note.key)),
+        }
+    }
+
     /// The pod is gone: one of the same name is told anew.
     pub(super) fn forget(&self, key: &PodKey) {
         self.told().remove(key);
@@ -194,9 +204,8 @@ impl Note {
 impl Writer {
     async fn write(&self, queued: Note) {
         let Some(note) = self.reporter.latest(queued) else { return };
-        if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await && self.reporter.is_latest(&note)
-        {
-            self.reporter.forget(&note.key);
+        if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await {
+            self.reporter.not_written(&note);
         }
         self.reporter.recorder.publish(event(note)).await;
     }
