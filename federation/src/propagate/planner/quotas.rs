@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_api::quantity::Quantity;
-use quorate_api::quota::Amounts;
+use quorate_api::quota::{Amounts, Devices, Metered};
 use serde_json::Value;
 
 use super::members::Peer;
@@ -176,6 +176,10 @@ fn admit_needs(hard: &Amounts, loads: &mut [Load]) -> BTreeSet<String> {
     hard.names().filter(is_exhausted).map(str::to_owned).collect()
 }
 
+fn is_used_by_pods(limit: &str) -> bool {
+    Metered::of("", "pods").is_some_and(|pods| pods.draws_on(limit, &Devices::default()))
+}
+
 fn divided_limits(quota: &Template) -> Amounts {
     Amounts::read(quota.body.pointer("/spec/hard")).only(usage::is_divided)
 }
@@ -258,12 +262,14 @@ impl Inputs {
     pub(super) fn exhausted_quotas(&self, namespace: &str, unit: &Unit) -> Option<Note> {
         let (_, record) = unit.settled().filter(|_| unit.behaviour.sums_quotas())?;
         let (clusters, mut exhausted) = (Vec::from_iter(record.involved()), Vec::new());
+        let mut limits_pods = false;
         for quota in self.store.templates_of(namespace, kinds::QUOTA) {
             if self.claimants(&quota).first().is_none_or(|winner| winner.name != unit.name) {
                 continue;
             }
             let hard = divided_limits(&quota);
             let names = admit_needs(&hard, &mut self.loads(&quota, unit, &clusters));
+            limits_pods |= hard.names().any(|name| names.contains(name) && is_used_by_pods(name));
             let limits = hard.iter().filter(|(name, _)| names.contains(*name));
             exhausted.extend(limits.map(|(name, total)| format!("{name}={total} of {}", quota.key)));
         }
@@ -272,10 +278,13 @@ impl Inputs {
         }
 
         // The clusters of later stages may have the quota that the present stage lacks.
-        let advice = if self.stages_a_scale_down(namespace, unit) {
-            "raise it, or send the scale-down that waits for its stages with `quorate federation rollout approve --all`"
+        let advice = if limits_pods && self.stages_a_scale_down(namespace, unit) {
+            format!(
+                "raise it, or skip the stages for which a scale-down waits with \
+                 `quorate federation rollout approve --all --namespace {namespace}`"
+            )
         } else {
-            "raise it or scale down"
+            "raise it or scale down".to_owned()
         };
         let message = format!("the clusters together need more than {}; {advice}", listed(&exhausted, ", "));
         Some(Note::new("QuotaExceeded", message))
