@@ -26,6 +26,7 @@ use crate::grace::Grace;
 use crate::informer::{Cache, Change, Write};
 use crate::kind::Kind;
 use crate::metrics::Metrics;
+use crate::pacing::Pacing;
 use crate::panics::PanicEvents;
 use crate::plan::Plan;
 use crate::queue::Queue;
@@ -63,6 +64,8 @@ pub(crate) struct Pass {
     pub(crate) cache: Arc<Cache>,
     pub(crate) now: Timestamp,
     pub(crate) last_failure: Option<PodFailure>,
+    /// The last pass of the key has failed, in any way.
+    pub(crate) is_retry: bool,
     pub(crate) grace: Grace,
 }
 
@@ -156,6 +159,7 @@ pub(crate) struct ControllerLoop {
     executor: Executor,
     panics: PanicEvents,
     queue: Mutex<Queue>,
+    pacing: Mutex<Pacing>,
     added: Notify,
     memory: Mutex<BTreeMap<ObjectKey, Memory>>,
     metrics: Metrics,
@@ -207,6 +211,7 @@ impl ControllerLoop {
             controller,
             executor,
             queue: Mutex::default(),
+            pacing: Mutex::default(),
             added: Notify::new(),
             memory: Mutex::default(),
             metrics: settings.metrics.clone(),
@@ -326,7 +331,9 @@ impl ControllerLoop {
             return Ended::Badly(why);
         }
         let (started, now) = (self.env.clock.now(), self.env.clock.wall());
-        let pass = Pass { cache: Arc::clone(cache), now, last_failure: memory.failure.clone(), grace: grace.clone() };
+        let is_retry = lock(&self.queue).failures(key) > 0;
+        let last_failure = memory.failure.clone();
+        let pass = Pass { cache: Arc::clone(cache), now, last_failure, is_retry, grace: grace.clone() };
         let mut planning = self.controller.pass(pass, key.clone());
         let at_once = (&mut planning).now_or_never();
         let cost = self.env.clock.now() - started;
@@ -408,7 +415,7 @@ impl ControllerLoop {
         report: &mut Report,
     ) -> Ended {
         let look_again = plan.look_again.map(|delay| delay.min(LOOK_AGAIN_MAX));
-        executor.execute(plan.actions, report).await;
+        self.execute_paced(executor, key, plan, report).await;
         let (failure, ended) = match report.failure.take() {
             None => (None, Ended::Well { look_again }),
             Some(Failure::Moot(why)) => {
@@ -432,6 +439,24 @@ impl ControllerLoop {
         }
         memory.failure = failure;
         ended
+    }
+
+    async fn execute_paced(&self, executor: &Executor, key: &ObjectKey, mut plan: Plan, report: &mut Report) {
+        let began = self.env.clock.now();
+        let urgent = plan.urgent();
+        let postpones = urgent < plan.actions.len() && lock(&self.pacing).postpones(key, urgent > 0, began);
+        if postpones {
+            plan.actions.truncate(urgent);
+        }
+
+        let has_actions = !plan.actions.is_empty();
+        executor.execute(plan.actions, report).await;
+
+        let now = self.env.clock.now();
+        let due = lock(&self.pacing).passed(key, has_actions.then(|| now - began), postpones, now);
+        if let Some(due) = due {
+            lock(&self.queue).add_at(key.clone(), due);
+        }
     }
 
     fn settle(&self, key: &ObjectKey, ended: Ended) {

@@ -123,7 +123,7 @@ impl Grace {
 
     /// The plan for a verdict that could not be confirmed.
     pub(crate) fn postponed(&self) -> Plan {
-        self.awaited(Plan { actions: Vec::new(), look_again: Some(TICK) })
+        self.awaited(Plan::waiting(TICK))
     }
 
     /// The object as the API has it now. The default returns `cached`.

@@ -221,7 +221,7 @@ cached! {
     VolumeAttributesClass => attributes_classes,
     Service => services,
     Endpoints => endpoints,
-    EndpointSlice => endpoint_slices,
+    EndpointSlice => endpoint_slices { indexed_by_links(links::of_slice) },
     ServiceCidr => service_cidrs,
     IpAddress => ip_addresses,
     ServiceAccount => service_accounts,

@@ -17,6 +17,7 @@
 //! - a stall, a lagging cache or a step of the wall clock ends no grace period (`tests::stalls`);
 //! - a rollout stays within its surge and its unavailability (`builtin::deployment::tests`);
 //! - nothing with a living owner is collected (`builtin::garbage::tests`);
+//! - a report of progress waits at most a second, and not at all after a quiet time (`pacing::tests`);
 //! - after a 429, the key's next pass waits for Retry-After (`tests::throttling`).
 //!
 //! Tasks: a watch per kind, a loop and an event writer per controller, the grace clock; all end with the caller's scope.
@@ -24,7 +25,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `kind`, `metrics`, `queue`, `selection`
+//! 1. `kind`, `metrics`, `pacing`, `queue`, `selection`
 //! 2. `discovery`, `objects`, `plan`
 //! 3. `census`, `failures`, `informer`
 //! 4. `executor`, `settings`
@@ -43,6 +44,7 @@ mod informer;
 mod kind;
 mod metrics;
 mod objects;
+mod pacing;
 mod panics;
 mod plan;
 mod queue;

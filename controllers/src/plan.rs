@@ -132,6 +132,16 @@ pub(crate) struct Plan {
     pub(crate) actions: Vec<Action>,
     /// Look again after this long, though nothing has changed by then.
     pub(crate) look_again: Option<Duration>,
+    pub(crate) postponable: Postponable,
+}
+
+/// The actions that only report progress: nothing is unsafe and no client is held up while they wait (see `pacing`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Postponable {
+    #[default]
+    Nothing,
+    Last,
+    All,
 }
 
 impl Plan {
@@ -140,7 +150,26 @@ impl Plan {
     }
 
     pub(crate) fn of(actions: Vec<Action>) -> Self {
-        Self { actions, look_again: None }
+        Self { actions, ..Self::default() }
+    }
+
+    pub(crate) fn waiting(delay: Duration) -> Self {
+        Self { look_again: Some(delay), ..Self::default() }
+    }
+
+    /// Ends the plan with a write of the status. It may be postponed unless a client may be waiting for it.
+    pub(crate) fn report(&mut self, status: Action, is_awaited: bool) {
+        self.actions.push(status);
+        self.postponable = if is_awaited { Postponable::Nothing } else { Postponable::Last };
+    }
+
+    /// How many of the first actions cannot be postponed.
+    pub(crate) fn urgent(&self) -> usize {
+        match self.postponable {
+            Postponable::Nothing => self.actions.len(),
+            Postponable::Last => self.actions.len().saturating_sub(1),
+            Postponable::All => 0,
+        }
     }
 
     /// The sooner of both counts.

@@ -16,6 +16,7 @@ mod jobs;
 mod leader;
 mod namespaces;
 mod panics;
+mod quotas;
 mod scenes;
 mod selection;
 mod stalls;

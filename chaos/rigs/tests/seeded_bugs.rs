@@ -95,7 +95,7 @@ fn late_answers_expose_a_read_that_is_confirmed_early() {
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 28] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 29] = [
     ("force-delete", Workload::StatefulSet, Check::Ordinal),
     ("unbounded-ledger", Workload::Packing, Check::Capacity),
     ("unready-pods", Workload::Rollout, Check::Converged),
@@ -123,6 +123,7 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 28] = [
     ("task-panics", Workload::Registers, Check::Failure),
     ("restore-needs-no-confirmation", Workload::Moves, Check::Restore),
     ("reclaim-without-nomination", Workload::Reclaims, Check::Reclaim),
+    ("namespace-keeps-secrets", Workload::Administrator, Check::Failure),
     ("unguarded-device", Workload::Devices, Check::Devices),
 ];
 /// Those of them that lack the bug's workload are not run.

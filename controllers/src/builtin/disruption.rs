@@ -1,6 +1,6 @@
 //! Disruption budgets: how many pods may be taken away right now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,17 +10,16 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use quorate_api::int_or_string::IntOrString;
 use quorate_api::name::ObjectKey;
-use quorate_api::selector::LabelSelector;
 use quorate_env::Env;
 use serde_json::{Map, Value, json};
 
 use super::scale::Reader;
 use super::{reference, seconds};
 use crate::control_loop::{Controller, Pass, PassError};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Delta};
 use crate::kind::Kind;
 use crate::objects::autoscaling::ObjectRef;
-use crate::objects::{BudgetStatus, Condition, Pod, PodDisruptionBudget, Projected, condition};
+use crate::objects::{BudgetStatus, Condition, Deployment, Pod, PodDisruptionBudget, Projected, ReplicaSet, condition};
 use crate::plan::{Action, Event, Plan, Target};
 use crate::settings::Settings;
 
@@ -70,8 +69,7 @@ impl Controller for Disruption {
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
         Box::pin(async move {
             let Some(budget) = pass.cache.budgets.get(&key) else { return Ok(Plan::nothing()) };
-            let selector = selector(&budget);
-            let pods = pass.cache.pods.labelled(budget.namespace(), |labels| selector.matches(labels));
+            let pods = pass.cache.pods.labelled(budget.namespace(), |labels| budget.spec.selector.matches(labels));
 
             let counted = if needs_sizes(&budget) { &pods[..] } else { &[] };
             let is_polled = counted.iter().filter_map(|pod| pod.controller()).any(is_custom);
@@ -127,28 +125,37 @@ fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-    let in_namespace = |key: &ObjectKey| {
-        let budgets = cache.budgets.select(key.namespace.as_deref().unwrap_or_default(), |_| true);
-        budgets.iter().map(|budget| budget.key()).collect::<Vec<_>>()
+    let pods = match change {
+        Change::PodDisruptionBudget(delta) => return vec![delta.key.clone()],
+        Change::Pod(delta) => delta.states().cloned().collect(),
+        Change::ReplicaSet(delta) => pods_if_resized(cache, delta, ReplicaSet::replicas),
+        Change::ReplicationController(delta) => pods_if_resized(cache, delta, |own| own.spec.replicas.unwrap_or(1)),
+        Change::Deployment(delta) => pods_if_resized(cache, delta, Deployment::replicas),
+        Change::StatefulSet(delta) => pods_if_resized(cache, delta, |own| own.spec.replicas.unwrap_or(1)),
+        _ => return Vec::new(),
     };
-    match change {
-        Change::PodDisruptionBudget(delta) => vec![delta.key.clone()],
-        Change::Pod(delta) => {
-            let touches =
-                |budget: &PodDisruptionBudget| delta.states().any(|pod| selector(budget).matches(pod.labels()));
-            let budgets = cache.budgets.select(delta.key.namespace.as_deref().unwrap_or_default(), touches);
-            budgets.iter().map(|budget| budget.key()).collect()
-        }
-        Change::ReplicaSet(delta) => in_namespace(&delta.key),
-        Change::ReplicationController(delta) => in_namespace(&delta.key),
-        Change::Deployment(delta) => in_namespace(&delta.key),
-        Change::StatefulSet(delta) => in_namespace(&delta.key),
-        _ => Vec::new(),
-    }
+    let Some(namespace) = pods.first().map(|pod| pod.namespace()) else { return Vec::new() };
+
+    let labels: BTreeSet<_> = pods.iter().map(|pod| pod.labels()).collect();
+    let selects = |budget: &PodDisruptionBudget| labels.iter().any(|labels| budget.spec.selector.matches(*labels));
+    cache.budgets.select(namespace, selects).iter().map(|budget| budget.key()).collect()
 }
 
-fn selector(budget: &PodDisruptionBudget) -> LabelSelector {
-    LabelSelector::from_json(budget.spec.selector.as_ref()).unwrap_or_else(|_| LabelSelector::nothing())
+/// The pods of a workload, also those of its ReplicaSets, if the change alters what [`scale`] finds for them.
+fn pods_if_resized<K: Projected>(cache: &Cache, delta: &Delta<K>, size: fn(&K) -> i32) -> Vec<Arc<Pod>> {
+    let is_same =
+        |(old, new): (&K, &K)| size(old) == size(new) && old.uid() == new.uid() && old.controller() == new.controller();
+    if delta.old.as_deref().zip(delta.new.as_deref()).is_some_and(is_same) {
+        return Vec::new();
+    }
+
+    let mut pods = Vec::new();
+    for workload in delta.states() {
+        let sets = cache.replica_sets.controlled_by(workload.namespace(), workload.uid());
+        let owners = sets.iter().map(|set| set.uid()).chain([workload.uid()]);
+        pods.extend(owners.flat_map(|uid| cache.pods.controlled_by(workload.namespace(), uid)));
+    }
+    pods
 }
 
 fn scale(cache: &Cache, namespace: &str, owner: &OwnerReference) -> Option<(String, i32)> {
@@ -184,9 +191,19 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let status = status(observed, disrupted, now);
     if status != budget.status {
         let target = Target::namespaced(Kind::PodDisruptionBudget.resource(), budget.namespace(), budget.name());
-        plan.actions.push(Action::merge_status(target, patch(budget, &status)));
+        plan.report(Action::merge_status(target, patch(budget, &status)), is_awaited(&budget.status, &status));
     }
     plan
+}
+
+/// Only this can wait: more pods are healthy, where an eviction is allowed already.
+fn is_awaited(old: &BudgetStatus, new: &BudgetStatus) -> bool {
+    old.disruptions_allowed == 0
+        || new.disruptions_allowed < old.disruptions_allowed
+        || new.observed_generation != old.observed_generation
+        || new.desired_healthy != old.desired_healthy
+        || new.disrupted_pods != old.disrupted_pods
+        || new.conditions != old.conditions
 }
 
 fn counts(observed: &Observed) -> Result<(i32, i32), String> {

@@ -93,7 +93,18 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     }
     body["metadata"]["uid"] = json!(current.uid());
     let target = Target::namespaced(Kind::Endpoints.resource(), service.namespace(), service.name());
-    Plan::of(vec![Action::merge(target, body)])
+    let mut plan = Plan::nothing();
+    plan.report(Action::merge(target, body), is_awaited(&current.subsets, &subsets));
+    plan
+}
+
+/// Traffic cannot wait for the first ready address, or for the removal of one.
+fn is_awaited(old: &[EndpointSubset], new: &[EndpointSubset]) -> bool {
+    fn ready(subsets: &[EndpointSubset]) -> BTreeSet<(&EndpointAddress, &[EndpointPort])> {
+        subsets.iter().flat_map(|own| own.addresses.iter().map(|address| (address, &own.ports[..]))).collect()
+    }
+    let before = ready(old);
+    before.is_empty() || !before.is_subset(&ready(new))
 }
 
 /// The service is gone, and Endpoints have no owner reference to follow it by.

@@ -1,6 +1,6 @@
 //! EndpointSlices of services with a selector: the pods behind each service, by address family and ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_api::name::ObjectKey;
@@ -12,7 +12,7 @@ use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
 use crate::objects::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Node, Pod, Projected, Service};
-use crate::plan::Plan;
+use crate::plan::{Plan, Postponable};
 
 mod hints;
 mod proportion;
@@ -105,8 +105,32 @@ fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     };
     let families =
         if service.spec.ip_families.is_empty() { vec!["IPv4".to_owned()] } else { service.spec.ip_families.clone() };
-    let groups = families.iter().flat_map(|family| groups(observed, family)).collect();
-    Plan::of(slices::reconcile(&owner, &observed.slices, groups, now))
+    let groups: Vec<Group> = families.iter().flat_map(|family| groups(observed, family)).collect();
+    let postponable = if is_awaited(observed, &groups) { Postponable::Nothing } else { Postponable::All };
+    Plan { postponable, ..Plan::of(slices::reconcile(&owner, &observed.slices, groups, now)) }
+}
+
+/// Traffic cannot wait for the first ready endpoint of a group, or for the removal or change of one. With a local policy,
+/// any endpoint may be all that its node has.
+fn is_awaited(observed: &Observed, groups: &[Group]) -> bool {
+    let spec = &observed.service.spec;
+    if spec.internal_traffic_policy == "Local" || spec.external_traffic_policy == "Local" {
+        return true;
+    }
+
+    let is_ready = |endpoint: &&Endpoint| endpoint.conditions.ready != Some(false);
+    let stored = observed.slices.iter().flat_map(|slice| {
+        slice.endpoints().filter(is_ready).map(|endpoint| (&slice.address_type, &slice.ports, endpoint))
+    });
+    let wanted = groups.iter().flat_map(|group| {
+        group.endpoints.iter().filter(is_ready).map(|endpoint| (&group.address_type, &group.ports, endpoint))
+    });
+    let stored: BTreeSet<_> = stored.collect();
+    let wanted: BTreeSet<_> = wanted.collect();
+
+    let served: BTreeSet<_> = stored.iter().map(|(family, ports, _)| (*family, *ports)).collect();
+    let begins_a_group = wanted.iter().any(|(family, ports, _)| !served.contains(&(*family, *ports)));
+    stored.is_empty() || begins_a_group || !stored.is_subset(&wanted)
 }
 
 /// Pods with the same ports share slices; a family without any still gets one empty slice.

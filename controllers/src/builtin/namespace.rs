@@ -199,6 +199,8 @@ impl NamespaceController {
         }
 
         let found = found.into_iter().filter(|own| own.resource.namespaced && own.listable && own.deletable);
+        let found = found
+            .filter(|own| own.resource.plural != "secrets" || !quorate_env::bugs::happens("namespace-keeps-secrets"));
         let counted = self.count_all(found.map(|own| own.resource).collect(), namespace).await;
         Ok(Observed { discovery_failure, ..counted })
     }

@@ -196,7 +196,7 @@ impl NodeLifecycle {
         }
         overdue.sort();
         lock(&self.overdue).append(&mut overdue);
-        Plan { actions: Vec::new(), look_again: Some(next.max(RECHECK_MIN)) }
+        Plan::waiting(next.max(RECHECK_MIN))
     }
 
     /// The time that counts against silent nodes.

@@ -115,7 +115,7 @@ impl PodCollector {
         let now = pass.grace.now(pass.now);
         let since = counted.map(|at| Duration::try_from(now.duration_since(at)).unwrap_or_default());
         if let Some(left) = since.and_then(|since| COUNT_PERIOD.checked_sub(since)).filter(|left| !left.is_zero()) {
-            return Plan { actions: Vec::new(), look_again: Some(left) };
+            return Plan::waiting(left);
         }
         *counted = Some(now);
         surplus(pass.cache.pods.all(), self.terminated_limit)
@@ -177,7 +177,7 @@ fn plan(pod: &Pod, node_missing_for: Option<Duration>, now: Timestamp) -> Plan {
     }
     let Some(passed) = node_missing_for else { return Plan::nothing() };
     if passed < QUARANTINE {
-        return Plan { actions: Vec::new(), look_again: Some(QUARANTINE.saturating_sub(passed)) };
+        return Plan::waiting(QUARANTINE.saturating_sub(passed));
     }
     let message = "PodGC: node no longer exists";
     let why = json!([disruption_target(pod, "DeletionByPodGC", message, now)]);
@@ -293,6 +293,7 @@ mod tests {
             cache: Arc::clone(&cache),
             now: start.saturating_add(after).unwrap(),
             last_failure: None,
+            is_retry: false,
             grace: crate::grace::Grace::default(),
         };
         assert_eq!(collector.count(&pass(Duration::ZERO)).actions.len(), 1);

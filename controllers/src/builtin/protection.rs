@@ -120,6 +120,7 @@ mod tests {
             cache: Arc::clone(cache),
             now: jiff::Timestamp::UNIX_EPOCH,
             last_failure: None,
+            is_retry: false,
             grace: crate::grace::Grace::default(),
         };
         let actions =

@@ -176,7 +176,8 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let terminating = observed.pods.iter().filter(|pod| pod.is_deleting() && !pod.is_finished()).count();
     let status = status::status(observed, &claim.owned, terminating, now);
     if status != owner.status {
-        plan.actions.push(Action::merge_status(owner.target(), status::patch(owner, &status)));
+        let write = Action::merge_status(owner.target(), status::patch(owner, &status));
+        plan.report(write, status::is_awaited(owner, &status));
     }
     super::look_when_available(&mut plan, &claim.owned, owner.min_ready_seconds, now);
     plan

@@ -1,29 +1,31 @@
 //! Counts what a namespace uses of its quotas. Admission adds to `status.used`; this gives back what is not used any more.
 //!
-//! It counts from the API and not from the cache: a count that lacked an object which was debited before would let a quota be
-//! exceeded (docs/decisions/0019). Keys are namespaces.
+//! A count that lacked an object which was debited before would let a quota be exceeded (docs/decisions/0019). So pods are
+//! counted from the cache only where it provably has them all. Other kinds are listed when they change. Keys are namespaces.
 
+mod backlog;
+mod cached;
 mod count;
 mod plan;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
-use quorate_env::clock::Instant;
 use quorate_env::{Clock, Env, Scope};
 use tokio::sync::watch;
 
 use crate::control_loop::{Controller, ControllerLoop, Pass, PassError};
 use crate::informer::{Cache, Change, Delta};
 use crate::kind::Kind;
-use crate::objects::{Pod, Projected};
+use crate::objects::{Pod, Projected, ResourceQuota};
 use crate::plan::Plan;
 use crate::settings::Settings;
+use backlog::{Backlog, Kinds};
 use count::Counter;
 use watches::Wanted;
 
@@ -32,31 +34,66 @@ const ACCOUNT: &str = "resourcequota-controller";
 const RECOUNT: Duration = Duration::from_mins(5);
 /// While a quota names what cannot be counted, such as a custom resource that is not defined yet.
 const RECOUNT_UNKNOWN: Duration = Duration::from_secs(10);
-/// A namespace rests so many times as long as its count took, so that a large and busy one costs a tenth of a processor.
-const REST_FACTOR: u32 = 9;
-const MAX_REST: Duration = Duration::from_secs(10);
 
 struct Quotas {
     counter: Counter,
     wanted: watch::Sender<Wanted>,
-    resting: Mutex<BTreeMap<ObjectKey, Instant>>,
+    backlogs: Backlogs,
     clock: Clock,
+}
+
+/// By namespace, for as long as it has quotas.
+#[derive(Clone, Default)]
+struct Backlogs(Arc<Mutex<BTreeMap<String, Backlog>>>);
+
+impl Backlogs {
+    fn with<T>(&self, namespace: &str, change: impl FnOnce(&mut Backlog) -> T) -> T {
+        change(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(namespace.to_owned()).or_default())
+    }
+
+    /// Returns the key to wake.
+    fn note(&self, namespace: &str, changed: Kinds) -> ObjectKey {
+        self.with(namespace, |backlog| backlog.note(changed));
+        ObjectKey::cluster(namespace)
+    }
+
+    /// A new backlog begins with a count of all kinds, so no change is lost.
+    fn remove(&self, namespace: &str) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(namespace);
+    }
 }
 
 /// The controller, with its watches of the kinds that the cache lacks.
 pub(crate) fn control_loop(settings: &Settings, env: &Env, scope: &Scope) -> Arc<ControllerLoop> {
     let (client, (wanted, told)) = ((settings.client_for)(ACCOUNT), watch::channel(Wanted::new()));
     let counter = Counter::new(client.clone(), env.clock.clone());
-    let quotas = Quotas { counter, wanted, resting: Mutex::default(), clock: env.clock.clone() };
+    let backlogs = Backlogs::default();
+    let quotas = Quotas { counter, wanted, backlogs: backlogs.clone(), clock: env.clock.clone() };
     let control_loop = Arc::new(ControllerLoop::new(Box::new(quotas), settings, env, scope));
-    let watches = watches::Watches { client, wanted: told, control_loop: Arc::clone(&control_loop), env: env.clone() };
+    let watches =
+        watches::Watches { client, wanted: told, backlogs, control_loop: Arc::clone(&control_loop), env: env.clone() };
     scope.spawn_lasting_until_cancelled("quota-kinds", watches.keep_up(scope.child("quota")));
     control_loop
 }
 
-/// The key of what has come, gone, or changed so.
-fn touched<K>(delta: &Delta<K>, matters: fn(&K, &K) -> bool) -> Option<&ObjectKey> {
-    delta.old.as_ref().zip(delta.new.as_ref()).is_none_or(|(old, new)| matters(old, new)).then_some(&delta.key)
+/// Whether the object has come, gone, or changed so.
+fn is_touched<K>(delta: &Delta<K>, matters: fn(&K, &K) -> bool) -> bool {
+    delta.old.as_ref().zip(delta.new.as_ref()).is_none_or(|(old, new)| matters(old, new))
+}
+
+fn has_other_terms(old: &ResourceQuota, new: &ResourceQuota) -> bool {
+    old.uid() != new.uid()
+        || old.spec != new.spec
+        || old.status.hard != new.status.hard
+        || old.status.used.names().ne(new.status.used.names())
+}
+
+/// The status ends a resize.
+fn has_other_usage(old: &Pod, new: &Pod) -> bool {
+    old.uid() != new.uid()
+        || old.is_finished() != new.is_finished()
+        || new.may_be_resized()
+        || overdue_at(old) != overdue_at(new)
 }
 
 /// The Unix second from which a terminating pod no longer counts. On a lost node, no change marks that moment.
@@ -79,46 +116,47 @@ impl Controller for Quotas {
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-        let key = match change {
-            Change::ResourceQuota(delta) => touched(delta, |old, new| {
-                let (was, is) = (&old.status, &new.status);
-                old.spec != new.spec || was.hard != is.hard || was.used.names().ne(is.used.names())
-            }),
-            // Only a pod whose spec has changed can be in a resize, which its status ends.
-            Change::Pod(delta) => touched(delta, |old, new| {
-                old.is_finished() != new.is_finished() || new.generation() > 1 || overdue_at(old) != overdue_at(new)
-            }),
-            Change::Service(delta) => Some(&delta.key),
-            Change::PersistentVolumeClaim(delta) => Some(&delta.key),
-            _ => None,
+        let only = |kind: Kind| Kinds::one(kind.resource());
+        let (key, changed) = match change {
+            Change::ResourceQuota(delta) if is_touched(delta, has_other_terms) => (&delta.key, Kinds::All),
+            // The debit of a pod may arrive after that pod has gone again.
+            Change::ResourceQuota(delta) => (&delta.key, Kinds::default()),
+            Change::Pod(delta) if is_touched(delta, has_other_usage) => (&delta.key, only(Kind::Pod)),
+            Change::Service(delta) => (&delta.key, only(Kind::Service)),
+            Change::PersistentVolumeClaim(delta) => (&delta.key, only(Kind::PersistentVolumeClaim)),
+            _ => return Vec::new(),
         };
-        let has_quotas = |namespace: &&str| {
-            matches!(change, Change::ResourceQuota(_)) || !cache.quotas.select(namespace, |_| true).is_empty()
-        };
-        key.and_then(|key| key.namespace.as_deref()).filter(has_quotas).map(ObjectKey::cluster).into_iter().collect()
+
+        let matters = |namespace: &&str| matches!(change, Change::ResourceQuota(_)) || has_quotas(cache, namespace);
+        let namespace = key.namespace.as_deref().filter(matters);
+        namespace.map(|namespace| self.backlogs.note(namespace, changed)).into_iter().collect()
     }
 
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
         Box::pin(async move {
-            let began = self.clock.now();
-            let until = self.resting().get(&key).copied();
-            if let Some(until) = until.filter(|until| *until > began) {
-                return Ok(Plan { look_again: Some(until - began), ..Plan::nothing() });
-            }
-            let quotas = self.counter.quotas(&key.name).await?;
-            if quotas.is_empty() {
-                self.resting().remove(&key);
-                self.wanted.send_if_modified(|wanted| watches::want(wanted, &key.name, BTreeSet::new()));
+            let namespace = key.name.as_str();
+            if !has_quotas(&pass.cache, namespace) {
+                self.backlogs.remove(namespace);
+                self.wanted.send_if_modified(|wanted| watches::want(wanted, namespace, BTreeSet::new()));
                 return Ok(Plan::nothing());
             }
-            let (tallies, kinds) = self.counter.count(&key.name, quotas, pass.now).await?;
-            self.wanted.send_if_modified(|wanted| watches::want(wanted, &key.name, kinds));
-            let ended = self.clock.now();
-            self.resting().insert(key.clone(), ended + ((ended - began) * REST_FACTOR).min(MAX_REST));
-            let mut plan = plan::plan(&tallies, self.counter.quotas(&key.name).await?);
-            let terminating = pass.cache.pods.select(&key.name, |pod| pod.is_deleting() && !pod.is_finished());
-            let due = terminating.iter().filter_map(|pod| overdue_at(pod));
-            if let Some(second) = due.filter(|second| *second > pass.now.as_second()).min() {
+
+            let terminating = pass.cache.pods.select(namespace, |pod| pod.is_deleting() && !pod.is_finished());
+            let seconds = terminating.iter().filter_map(|pod| overdue_at(pod));
+            let (overdue, coming): (Vec<_>, Vec<_>) = seconds.partition(|second| *second <= pass.now.as_second());
+
+            let news = self.backlogs.with(namespace, |backlog| backlog.begin(pass.is_retry, overdue.len()));
+            let from_cache = cached::plan(&pass.cache, namespace, pass.now);
+            let unknown = from_cache.as_ref().err().copied();
+            let to_list = self.backlogs.with(namespace, |own| own.take(unknown, news, self.clock.now()));
+            let mut plan = match to_list {
+                Some(kinds) => self.list(namespace, &kinds, &pass).await?,
+                None => from_cache.unwrap_or_default(),
+            };
+
+            let now = self.clock.now();
+            plan.look_again_in(self.backlogs.with(namespace, |own| own.next(now)).saturating_duration_since(now));
+            if let Some(second) = coming.into_iter().min() {
                 super::look_again_at(&mut plan, second, pass.now);
             }
             Ok(plan)
@@ -126,8 +164,21 @@ impl Controller for Quotas {
     }
 }
 
+fn has_quotas(cache: &Cache, namespace: &str) -> bool {
+    !cache.quotas.select(namespace, |_| true).is_empty()
+}
+
 impl Quotas {
-    fn resting(&self) -> MutexGuard<'_, BTreeMap<ObjectKey, Instant>> {
-        self.resting.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn list(&self, namespace: &str, changed: &Kinds, pass: &Pass) -> Result<Plan, PassError> {
+        let began = self.clock.now();
+        let quotas = self.counter.quotas(namespace).await?;
+        let (tallies, kinds) = self.counter.count(namespace, quotas, changed, pass.now).await?;
+        self.wanted.send_if_modified(|wanted| watches::want(wanted, namespace, kinds));
+
+        let plan = plan::plan(&tallies, self.counter.quotas(namespace).await?);
+        let recount_in = plan.look_again.unwrap_or(RECOUNT);
+        self.backlogs.with(namespace, |backlog| backlog.counted(recount_in, began, self.clock.now()));
+        // The next pass counts the pods, which these lists may have left out.
+        Ok(Plan { look_again: Some(Duration::ZERO), ..plan })
     }
 }

@@ -54,7 +54,7 @@ fn plan(cache: &Cache, cidr: &ServiceCidr, now: Timestamp) -> Plan {
     }
     match GRACE.saturating_sub(Duration::try_from(now.duration_since(deleted.0)).unwrap_or_default()) {
         Duration::ZERO => Plan::of(protect(cidr, false).into_iter().collect()),
-        left => Plan { actions: Vec::new(), look_again: Some(left) },
+        left => Plan::waiting(left),
     }
 }
 
@@ -148,10 +148,7 @@ mod tests {
         assert_eq!(patch(&cache, &going)["status"]["conditions"][0]["message"], IN_USE);
         let created = Change::ServiceCidr(cache.service_cidrs.put(cidr("c", &[], None)));
         assert_eq!(wakes(&cache, &created).iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
-        assert_eq!(
-            plan(&cache, &going, DELETED.parse().unwrap()),
-            Plan { actions: Vec::new(), look_again: Some(GRACE) }
-        );
+        assert_eq!(plan(&cache, &going, DELETED.parse().unwrap()), Plan::waiting(GRACE));
         let released = json!({"metadata": {"uid": "u", "$deleteFromPrimitiveList/finalizers": [FINALIZER]}});
         assert_eq!(patch(&cache, &going), released);
     }

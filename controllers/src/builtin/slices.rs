@@ -7,14 +7,14 @@ use quorate_api::name::ObjectKey;
 use serde_json::{Value, json};
 
 use crate::builtin::seconds;
-use crate::informer::{Cache, Delta};
+use crate::informer::{Cache, Delta, Link};
 use crate::kind::Kind;
 use crate::objects::{Endpoint, EndpointPort, EndpointSlice, Projected};
 use crate::plan::{Action, Create, Delete, Target};
 
 /// Endpoints of one slice at most.
 const MAX_ENDPOINTS: usize = 100;
-pub(crate) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+pub(crate) const SERVICE_LABEL: &str = EndpointSlice::SERVICE_LABEL;
 const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 pub(crate) const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
@@ -51,9 +51,9 @@ fn is_managed(slice: &EndpointSlice, manager: &str) -> bool {
 }
 
 pub(crate) fn managed_slices(cache: &Cache, service: &ObjectKey, manager: &str) -> Vec<Arc<EndpointSlice>> {
-    cache.endpoint_slices.select(service.namespace.as_deref().unwrap_or_default(), |slice| {
-        is_managed(slice, manager) && slice.labels().get(SERVICE_LABEL) == Some(&service.name) && !slice.is_deleting()
-    })
+    let mut slices = cache.endpoint_slices.linked(&Link::Service(service.clone()));
+    slices.retain(|slice| is_managed(slice, manager) && !slice.is_deleting());
+    slices
 }
 
 pub(crate) fn delete(slice: &EndpointSlice) -> Action {

@@ -200,7 +200,7 @@ fn decide(pod: &Pod, taints: &[(Taint, Timestamp)], now: Timestamp) -> Plan {
         Deadline::Never => Plan::nothing(),
         Deadline::At(at) if at > now => {
             let left = Duration::try_from(at.duration_since(now)).unwrap_or_default();
-            Plan { actions: Vec::new(), look_again: Some(left) }
+            Plan::waiting(left)
         }
         Deadline::At(_) | Deadline::Now => Plan::of(evict(pod, now)),
     }

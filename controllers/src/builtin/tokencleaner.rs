@@ -42,7 +42,7 @@ fn plan(secret: &Secret, now: Timestamp) -> Plan {
     match until {
         Some(until) if until > now => {
             let left = Duration::try_from(until.duration_since(now)).unwrap_or_default();
-            Plan { actions: Vec::new(), look_again: Some(left) }
+            Plan::waiting(left)
         }
         // An end that cannot be read counts as past, as it does where tokens are let in.
         Some(_) | None => {
@@ -69,7 +69,7 @@ mod tests {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let planned = |kind: &str, expiration| plan(&secret(kind, expiration), now);
         let waiting = planned(Secret::TYPE, Some("2026-01-01T00:01:00Z"));
-        assert_eq!(waiting, Plan { actions: Vec::new(), look_again: Some(Duration::from_secs(60)) });
+        assert_eq!(waiting, Plan::waiting(Duration::from_secs(60)));
         assert_eq!(planned(Secret::TYPE, None), Plan::nothing());
         assert_eq!(planned("Opaque", Some("2025-01-01T00:00:00Z")), Plan::nothing());
         for over in ["2026-01-01T00:00:00Z", "soon"] {

@@ -1,10 +1,10 @@
-//! What pods, claims, volumes and attachments refer to. The cache finds them by that, so one change scans none of the others.
+//! What pods, claims, volumes, attachments and EndpointSlices refer to. The cache finds them by that, so one change scans none of the others.
 
 use quorate_api::name::ObjectKey;
 use quorate_api::quorate::volumes::volume::{self, Fill};
 
 use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim, VolumeAttachment};
-use crate::objects::{Pod, Projected};
+use crate::objects::{EndpointSlice, Pod, Projected};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Link {
@@ -18,6 +18,8 @@ pub(crate) enum Link {
     Unbound(String),
     /// From the local volumes that this node has had.
     FormerNode(String),
+    /// From its EndpointSlices.
+    Service(ObjectKey),
 }
 
 pub(super) fn of_pod(pod: &Pod) -> Vec<Link> {
@@ -48,6 +50,11 @@ pub(super) fn of_volume(volume: &PersistentVolume) -> Vec<Link> {
 
 pub(super) fn of_attachment(attachment: &VolumeAttachment) -> Vec<Link> {
     vec![Link::Volume(attachment.spec.source.persistent_volume_name.clone())]
+}
+
+pub(super) fn of_slice(slice: &EndpointSlice) -> Vec<Link> {
+    let service = slice.labels().get(EndpointSlice::SERVICE_LABEL);
+    service.map(|name| Link::Service(ObjectKey::namespaced(slice.namespace(), name))).into_iter().collect()
 }
 
 /// The node that has a local volume's data.

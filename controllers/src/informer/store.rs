@@ -255,9 +255,14 @@ impl<K: Projected> Store<K> {
         self.progress.send_modify(|own| own.revision = own.revision.max(revision));
     }
 
+    /// Every change up to this revision has been applied.
+    pub(crate) fn revision(&self) -> u64 {
+        self.progress.borrow().revision
+    }
+
     pub(crate) fn shows(&self, write: &Write) -> bool {
         match write.effect {
-            Effect::Written(revision) => self.progress.borrow().revision >= revision,
+            Effect::Written(revision) => self.revision() >= revision,
             Effect::Deleted => self.get(&write.key).is_none_or(|found| found.uid() != write.uid || found.is_deleting()),
         }
     }

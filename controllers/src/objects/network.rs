@@ -28,6 +28,7 @@ pub(crate) struct ServiceSpec {
     pub(crate) ip_families: Vec<String>,
     pub(crate) publish_not_ready_addresses: bool,
     pub(crate) external_traffic_policy: String,
+    pub(crate) internal_traffic_policy: String,
     pub(crate) traffic_distribution: String,
     pub(crate) load_balancer_class: Option<String>,
     #[serde(rename = "loadBalancerIP")]
@@ -201,6 +202,8 @@ impl Endpoints {
 }
 
 impl EndpointSlice {
+    pub(crate) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+
     /// Without their hints.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         self.endpoints.iter().map(|own| &own.endpoint)

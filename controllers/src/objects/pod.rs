@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use quorate_api::name::ObjectKey;
-use serde::{Deserialize, Deserializer};
-use serde_json::Value;
+use quorate_api::object::Object;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::devices::PodClaim;
 use super::{Projected, projected};
@@ -43,6 +44,9 @@ pub(crate) struct PodSpec {
     pub(crate) init_containers: Arc<[Container]>,
     pub(crate) tolerations: Arc<[Toleration]>,
     pub(crate) resources: Option<Box<Resources>>,
+    pub(crate) overhead: Option<Box<Value>>,
+    pub(crate) active_deadline_seconds: Option<i64>,
+    pub(crate) priority_class_name: Box<str>,
     #[serde(deserialize_with = "with_claims")]
     pub(crate) volumes: Box<[Volume]>,
     pub(crate) resource_claims: Box<[PodClaim]>,
@@ -51,16 +55,17 @@ pub(crate) struct PodSpec {
     pub(crate) required_node: Box<str>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Container {
     pub(crate) name: String,
+    #[serde(skip_serializing)]
     pub(crate) ports: Box<[ContainerPort]>,
     pub(crate) resources: Resources,
     pub(crate) restart_policy: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_field_names, reason = "the API's names")]
 pub(crate) struct ContainerPort {
@@ -69,10 +74,11 @@ pub(crate) struct ContainerPort {
     pub(crate) protocol: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Resources {
-    pub(crate) requests: Requests,
+    pub(crate) requests: Map<String, Value>,
+    pub(crate) limits: Map<String, Value>,
 }
 
 /// The quantities of the resources whose usage is measured.
@@ -113,6 +119,8 @@ pub(crate) struct ClaimSource {
 pub(crate) struct PodStatus {
     pub(crate) phase: String,
     pub(crate) reason: String,
+    #[serde(rename = "qosClass", deserialize_with = "is_best_effort")]
+    pub(crate) is_best_effort: bool,
     #[serde(rename = "podIP")]
     pub(crate) pod_ip: String,
     #[serde(rename = "podIPs")]
@@ -249,6 +257,46 @@ impl Pod {
         self.status.pod_ips.iter().map(|own| own.ip.as_str()).collect()
     }
 
+    /// Its spec has changed, so its status may hold more resources than its spec asks for. A deletion is a generation too.
+    pub(crate) fn may_be_resized(&self) -> bool {
+        !self.is_finished() && self.generation() > 1 + i64::from(self.is_deleting())
+    }
+
+    /// The fields by which quotas measure a pod that was never resized.
+    pub(crate) fn metered(&self) -> Option<Object> {
+        let spec = &self.spec;
+        let pod = json!({
+            "metadata": {
+                "deletionTimestamp": self.metadata.deletion_timestamp,
+                "deletionGracePeriodSeconds": self.metadata.deletion_grace_period_seconds,
+            },
+            "spec": {
+                "containers": &spec.containers[..], "initContainers": &spec.init_containers[..],
+                "resources": spec.resources, "overhead": spec.overhead,
+                "activeDeadlineSeconds": spec.active_deadline_seconds, "priorityClassName": spec.priority_class_name,
+            },
+            "status": {"phase": self.status.phase, "qosClass": self.status.is_best_effort.then_some("BestEffort")},
+        });
+        Object::from_value(pod).ok()
+    }
+
+    /// Whether both use the same of any quota, by the fields of [`Self::metered`].
+    pub(crate) fn is_metered_as(&self, other: &Self) -> bool {
+        fn is_same(one: &Arc<[Container]>, other: &Arc<[Container]>) -> bool {
+            Arc::ptr_eq(one, other) || one == other
+        }
+        self.metadata.deletion_timestamp == other.metadata.deletion_timestamp
+            && self.metadata.deletion_grace_period_seconds == other.metadata.deletion_grace_period_seconds
+            && is_same(&self.spec.containers, &other.spec.containers)
+            && is_same(&self.spec.init_containers, &other.spec.init_containers)
+            && self.spec.resources == other.spec.resources
+            && self.spec.overhead == other.spec.overhead
+            && self.spec.active_deadline_seconds == other.spec.active_deadline_seconds
+            && self.spec.priority_class_name == other.spec.priority_class_name
+            && self.is_finished() == other.is_finished()
+            && self.status.is_best_effort == other.status.is_best_effort
+    }
+
     pub(crate) fn claim_keys(&self) -> impl Iterator<Item = ObjectKey> {
         self.spec.volumes.iter().map(|volume| ObjectKey::namespaced(self.namespace(), volume.claim_name(self)))
     }
@@ -287,6 +335,10 @@ fn required_node<'de, D: Deserializer<'de>>(from: D) -> Result<Box<str>, D::Erro
     let mut fields = terms.as_array().into_iter().flatten().filter_map(|term| term["matchFields"].as_array()).flatten();
     let named = fields.find(|field| field["key"] == "metadata.name" && field["operator"] == "In");
     Ok(named.and_then(|field| field["values"][0].as_str()).unwrap_or_default().into())
+}
+
+fn is_best_effort<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    Ok(String::deserialize(from)? == "BestEffort")
 }
 
 /// Nearly every pod has volumes, and few have claims: the others are not kept.

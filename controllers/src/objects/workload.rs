@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use quorate_api::int_or_string::IntOrString;
+use quorate_api::selector::LabelSelector;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -113,12 +114,25 @@ pub(crate) struct PodDisruptionBudget {
     pub(crate) status: BudgetStatus,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct BudgetSpec {
-    pub(crate) selector: Option<Value>,
+    /// Parsed once, because each change of a pod is compared with it.
+    #[serde(deserialize_with = "parsed_selector")]
+    pub(crate) selector: LabelSelector,
     pub(crate) min_available: Option<IntOrString>,
     pub(crate) max_unavailable: Option<IntOrString>,
+}
+
+impl Default for BudgetSpec {
+    fn default() -> Self {
+        Self { selector: LabelSelector::nothing(), min_available: None, max_unavailable: None }
+    }
+}
+
+fn parsed_selector<'de, D: serde::Deserializer<'de>>(from: D) -> Result<LabelSelector, D::Error> {
+    let json = Option::<Value>::deserialize(from)?;
+    Ok(LabelSelector::from_json(json.as_ref()).unwrap_or_else(|_| LabelSelector::nothing()))
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

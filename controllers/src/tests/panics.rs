@@ -34,7 +34,7 @@ fn plan(_pass: &Pass, key: &ObjectKey) -> Plan {
 
     let target = Target::namespaced(Kind::Service.resource(), "a", &key.name);
     let actions = vec![Action::merge(target, json!({"metadata": {"labels": {"seen": "yes"}}}))];
-    Plan { actions, look_again: Some(Duration::MAX) }
+    Plan { actions, ..Plan::waiting(Duration::MAX) }
 }
 
 #[tokio::test(start_paused = true)]

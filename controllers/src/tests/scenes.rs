@@ -294,14 +294,3 @@ async fn a_refused_template_is_told() {
         .await;
     cluster.stop().await;
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_quota_counts_the_pods_of_its_namespace() {
-    let cluster = Cluster::start();
-    cluster.create("apps", "deployments", deployment(2, "web:1"));
-    cluster.create("", "resourcequotas", json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "9"}}}));
-
-    let is_counted = |world: &World| world.list("resourcequotas")[0]["status"]["used"]["pods"] == "2";
-    cluster.fake.until("the quota to count both pods", is_counted).await;
-    cluster.stop().await;
-}

@@ -229,8 +229,7 @@ impl Workload<'_> {
 fn request(pod: &Pod, source: &MetricSource) -> Result<i128, String> {
     let (resource, only) = (source.name.as_str(), source.container.as_str());
     let of = |resources: &Resources| match resource {
-        "cpu" => milli(resources.requests.cpu.as_ref()?).map(i128::from),
-        "memory" => milli(resources.requests.memory.as_ref()?).map(i128::from),
+        "cpu" | "memory" => milli(resources.requests.get(resource)?).map(i128::from),
         _ => None,
     };
     if let Some(whole) = pod.spec.resources.as_deref().and_then(of).filter(|_| only.is_empty()) {

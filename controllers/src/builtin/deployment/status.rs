@@ -13,6 +13,8 @@ use crate::plan::{Action, Plan};
 const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "Available";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
+const NEW_SET_CREATED: &str = "NewReplicaSetCreated";
+const SET_UPDATED: &str = "ReplicaSetUpdated";
 const NEW_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
 const DEADLINE_EXCEEDED: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
@@ -143,7 +145,7 @@ fn progress(rollout: &Rollout<'_>, creates: Option<&str>, status: &mut Deploymen
     }
     if let Some(name) = creates {
         let message = format!("Created new replica set \"{name}\"");
-        let created = new_condition(PROGRESSING, ("True", "NewReplicaSetCreated", &message), rollout.now);
+        let created = new_condition(PROGRESSING, ("True", NEW_SET_CREATED, &message), rollout.now);
         return set(&mut status.conditions, created);
     }
     let subject = match &rollout.new {
@@ -162,7 +164,7 @@ fn progress(rollout: &Rollout<'_>, creates: Option<&str>, status: &mut Deploymen
         set(&mut status.conditions, new_condition(PROGRESSING, ("True", NEW_SET_AVAILABLE, &message), rollout.now));
     } else if starts_over || moved(old, status) {
         let message = format!("{subject} is progressing.");
-        let new = new_condition(PROGRESSING, ("True", "ReplicaSetUpdated", &message), rollout.now);
+        let new = new_condition(PROGRESSING, ("True", SET_UPDATED, &message), rollout.now);
         replace(&mut status.conditions, new.after(&old.conditions));
     } else if timed_out(rollout, status) {
         let message = format!("{subject} has timed out progressing.");
@@ -208,12 +210,29 @@ fn until_deadline(rollout: &Rollout<'_>, status: &DeploymentStatus) -> Option<Du
     Some(Duration::from_secs(u64::try_from(left).unwrap_or(0) + 1))
 }
 
-fn with_status(rollout: &Rollout<'_>, mut actions: Vec<Action>, status: &DeploymentStatus) -> Plan {
+fn with_status(rollout: &Rollout<'_>, actions: Vec<Action>, status: &DeploymentStatus) -> Plan {
     let deployment = rollout.deployment;
+    let mut plan = Plan::of(actions);
     if *status != deployment.status {
-        actions.push(Action::merge_status(target(deployment), patch(deployment, status)));
+        let write = Action::merge_status(target(deployment), patch(deployment, status));
+        plan.report(write, is_awaited(deployment, status));
     }
-    Plan::of(actions)
+    plan
+}
+
+/// Clients wait for a change to be seen, for conditions, and for the end of a rollout; not for the counts on its way.
+fn is_awaited(deployment: &Deployment, new: &DeploymentStatus) -> bool {
+    let old = &deployment.status;
+    let is_known = |own: &Condition| {
+        condition(&old.conditions, &own.kind).is_some_and(|before| {
+            let goes_on = before.reason == NEW_SET_CREATED && own.reason == SET_UPDATED;
+            before.status == own.status && (before.reason == own.reason || goes_on)
+        })
+    };
+    new.observed_generation != old.observed_generation
+        || complete(deployment, new) != complete(deployment, old)
+        || new.conditions.len() != old.conditions.len()
+        || !new.conditions.iter().all(is_known)
 }
 
 fn patch(deployment: &Deployment, status: &DeploymentStatus) -> Value {

@@ -78,3 +78,43 @@ fn an_unknown_manager_closes_the_budget() {
     assert_eq!(patch.body["status"]["conditions"][0]["reason"], "SyncFailed");
     assert_eq!(patch.body["metadata"]["resourceVersion"], "9");
 }
+
+#[test]
+fn only_a_further_allowed_eviction_can_be_postponed() {
+    let with_ready = |ready| {
+        let budget = budget(&json!({"minAvailable": 2}), &json!({}));
+        status(&Observed { budget, pods: pods(ready, 4 - ready), expected: Ok(4) }, BTreeMap::new(), now())
+    };
+
+    assert!(!is_awaited(&with_ready(3), &with_ready(4)));
+    assert!(is_awaited(&with_ready(4), &with_ready(3)), "an eviction too many would be granted");
+    assert!(is_awaited(&with_ready(2), &with_ready(3)), "a drain waits for it");
+
+    let evicted = BudgetStatus { disrupted_pods: [("p0".to_owned(), Time(now()))].into(), ..with_ready(3) };
+    assert!(is_awaited(&evicted, &with_ready(3)), "the entry would count against the next pod of that name");
+}
+
+#[test]
+fn a_workload_wakes_its_own_budgets_and_only_by_its_size() {
+    fn decode<K: serde::de::DeserializeOwned>(name: &str, owner: &str, mut object: Value) -> K {
+        let owners = json!([{"apiVersion": "apps/v1", "kind": "", "name": owner, "uid": owner, "controller": true}]);
+        object["metadata"] =
+            json!({"name": name, "namespace": "a", "uid": name, "labels": {"app": name}, "ownerReferences": owners});
+        serde_json::from_value(object).unwrap()
+    }
+    let cache = Cache::default();
+    for name in ["pod", "other"] {
+        cache.budgets.put(decode(name, "none", json!({"spec": {"selector": {"matchLabels": {"app": name}}}})));
+    }
+    cache.replica_sets.put(decode("set", "web", json!({})));
+    cache.pods.put(decode("pod", "set", json!({})));
+    let woken = |replicas: i32, ready: i32| {
+        let deployment =
+            decode("web", "none", json!({"spec": {"replicas": replicas}, "status": {"readyReplicas": ready}}));
+        wakes(&cache, &Change::Deployment(cache.deployments.put(deployment)))
+    };
+
+    assert_eq!(woken(1, 0), [ObjectKey::namespaced("a", "pod")]);
+    assert_eq!(woken(1, 1), []);
+    assert_eq!(woken(2, 1), [ObjectKey::namespaced("a", "pod")]);
+}

@@ -83,3 +83,16 @@ fn endpoints_leave_with_their_service_unless_somebody_owns_them() {
     let owned = Observed { service: None, ..observed(stored(owner), Vec::new()) };
     assert_eq!(plan(&owned, now()), Plan::nothing());
 }
+
+#[test]
+fn only_what_keeps_every_ready_address_can_be_postponed() {
+    let addresses = |ready: &[bool]| {
+        let pods =
+            ready.iter().enumerate().map(|(at, ready)| pod(&format!("p{at}"), &format!("10.0.0.{at}"), *ready, 80));
+        subsets(&service(), &pods.collect::<Vec<_>>()).0
+    };
+
+    assert!(!is_awaited(&addresses(&[true]), &addresses(&[true, true])));
+    assert!(is_awaited(&addresses(&[false]), &addresses(&[true])), "the first ready one");
+    assert!(is_awaited(&addresses(&[true, true]), &addresses(&[true, false, true])));
+}

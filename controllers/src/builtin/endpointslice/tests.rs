@@ -159,6 +159,7 @@ fn the_pods_of_a_deleted_node_leave_at_once_unless_all_addresses_are_published()
         cache: Arc::clone(&cache),
         now: jiff::Timestamp::UNIX_EPOCH,
         last_failure: None,
+        is_retry: false,
         grace: crate::grace::Grace::default(),
     };
     let count = || observe(&pass, &key).unwrap().pods.len();
@@ -175,4 +176,24 @@ fn the_pods_of_a_deleted_node_leave_at_once_unless_all_addresses_are_published()
     web.spec.publish_not_ready_addresses = true;
     cache.services.put(web);
     assert_eq!(count(), 1);
+}
+
+#[test]
+fn only_what_keeps_every_ready_endpoint_can_be_postponed() {
+    let slices = |pods| created(&run(&observed(service(&http()), pods, Vec::new())));
+    let can_wait = |ports: Value, before, after| {
+        plan(&observed(service(&ports), after, slices(before)), jiff::Timestamp::UNIX_EPOCH).urgent() == 0
+    };
+    let two = || vec![pod(1, true), pod(2, true)];
+
+    assert!(can_wait(http(), vec![pod(1, true)], two()));
+    assert!(can_wait(http(), vec![pod(1, true), pod(2, false)], vec![pod(1, true)]));
+    assert!(!can_wait(http(), vec![pod(1, false)], vec![pod(1, true)]), "the first ready one");
+    assert!(!can_wait(http(), two(), vec![pod(1, true), pod(2, false), pod(3, true)]));
+    assert!(!can_wait(http(), two(), vec![pod(1, true)]));
+    assert!(!can_wait(json!([{"name": "", "port": 80, "targetPort": 9090}]), two(), two()));
+
+    let mut local = service(&http());
+    Arc::make_mut(&mut local).spec.internal_traffic_policy = "Local".to_owned();
+    assert_eq!(plan(&observed(local, two(), slices(vec![pod(1, true)])), jiff::Timestamp::UNIX_EPOCH).urgent(), 1);
 }

@@ -47,7 +47,7 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let mut plan = Plan::nothing();
     if let Some(owner) = pod.controller().filter(|owner| pass.cache.jobs.find(pod.namespace(), &owner.name).is_none()) {
         let target = Target::namespaced(Kind::Job.resource(), pod.namespace(), &owner.name);
-        plan = Plan { actions: vec![Action::ConfirmAbsent { target }], look_again: Some(RECHECK) };
+        plan = Plan { actions: vec![Action::ConfirmAbsent { target }], ..Plan::waiting(RECHECK) };
     }
     let mut patch = finalizer_removal(&pod);
     // A Job that adopts the pod in the meantime relies on the finalizer.

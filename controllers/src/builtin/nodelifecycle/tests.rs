@@ -42,7 +42,7 @@ fn taints(plan: &Plan) -> Option<Vec<(String, String)>> {
 #[test]
 fn a_healthy_node_is_only_looked_at_again() {
     let planned = plan(&observed(node(&ready("True"), &json!([]), false), Some(30)), now());
-    assert_eq!(planned, Plan { actions: Vec::new(), look_again: Some(Duration::from_millis(30_001)) });
+    assert_eq!(planned, Plan::waiting(Duration::from_millis(30_001)));
 }
 
 #[test]

@@ -51,6 +51,20 @@ fn conditions(observed: &Observed, pods: &[Arc<Pod>], now: Timestamp) -> Vec<Con
     conditions
 }
 
+/// A rollout waits for the pods that serve, and a client for the end of a change.
+pub(super) fn is_awaited(owner: &Replicated, new: &ReplicaStatus) -> bool {
+    let old = &owner.status;
+    let is_complete = |status: &ReplicaStatus| {
+        status.observed_generation == owner.generation()
+            && status.replicas == owner.replicas
+            && status.available_replicas == owner.replicas
+    };
+    new.ready_replicas != old.ready_replicas
+        || new.available_replicas != old.available_replicas
+        || new.conditions != old.conditions
+        || is_complete(new) != is_complete(old)
+}
+
 pub(super) fn patch(owner: &Replicated, status: &ReplicaStatus) -> Value {
     let mut body = json!({
         "replicas": status.replicas,

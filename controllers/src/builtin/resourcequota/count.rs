@@ -15,6 +15,7 @@ use quorate_env::clock::Instant;
 use quorate_reflector::client::typed;
 use serde::Deserialize;
 
+use super::backlog::Kinds;
 use super::plan::Tally;
 use crate::control_loop::PassError;
 use crate::discovery::{Found, discover};
@@ -34,6 +35,11 @@ struct Page {
     items: Option<Vec<Object>>,
 }
 
+/// Pods and ResourceClaims both draw on such a limit.
+pub(super) fn is_extended(name: &str) -> bool {
+    name.starts_with("requests.") && name.contains('/')
+}
+
 pub(super) struct Counter {
     client: kube::Client,
     clock: Clock,
@@ -51,20 +57,23 @@ impl Counter {
         Ok(quotas)
     }
 
-    /// Also tells which kinds the quotas are about. What a kind that cannot be listed draws on stays uncounted.
+    /// Also tells which kinds the quotas are about. What a kind draws on stays uncounted if it is not among the `changed`,
+    /// or cannot be listed.
     pub(super) async fn count(
         &self,
         namespace: &str,
         quotas: Vec<Object>,
+        changed: &Kinds,
         now: Timestamp,
     ) -> Result<(Vec<Tally>, BTreeSet<ResourceType>), PassError> {
         let terms: Vec<_> =
             quotas.iter().map(|own| (Amounts::read(own.get("/spec/hard")), Scope::all_of(own))).collect();
         let names: BTreeSet<&str> = terms.iter().flat_map(|(hard, _)| hard.names()).collect();
-        let names_extended = names.iter().any(|name| name.starts_with("requests.") && name.contains('/'));
+        let names_extended = names.iter().any(|name| is_extended(name));
         let devices = if names_extended { self.devices(namespace).await? } else { Devices::default() };
         let mut sums = vec![Amounts::default(); quotas.len()];
         let (mut kinds, mut zeros, mut unknown) = (BTreeSet::new(), Amounts::default(), Vec::new());
+        let mut unchanged = Vec::new();
         for Found { resource, .. } in &*self.kinds().await? {
             let Some(metered) = Metered::of(&resource.group, &resource.plural) else { continue };
             let drawn: Vec<&str> = names.iter().copied().filter(|name| metered.draws_on(name, &devices)).collect();
@@ -74,6 +83,10 @@ impl Counter {
             kinds.insert(resource.clone());
             for name in &drawn {
                 zeros.set(*name, Quantity::zero());
+            }
+            if !changed.has(resource) && !drawn.iter().any(|name| is_extended(name)) {
+                unchanged.extend(drawn);
+                continue;
             }
             let mut add = |object: Object| {
                 let usage = metered.usage(&object, &devices, now).only(|name| drawn.contains(&name));
@@ -91,7 +104,9 @@ impl Counter {
         }
         let tallies = quotas.into_iter().zip(sums).zip(&terms).map(|((quota, mut sum), (hard, _))| {
             sum.add(&zeros);
-            Tally { quota, counted: sum.named_in(hard).only(|name| !unknown.contains(&name)) }
+            let known = sum.named_in(hard).only(|name| !unknown.contains(&name));
+            let has_gaps = hard.names().ne(known.names());
+            Tally { quota, counted: known.only(|name| !unchanged.contains(&name)), has_gaps }
         });
         Ok((tallies.collect(), kinds))
     }

@@ -18,12 +18,14 @@ const RECOUNT_NEW: Duration = Duration::from_secs(1);
 pub(super) struct Tally {
     pub(super) quota: Object,
     pub(super) counted: Amounts,
+    /// It names something that is unknown or could not be listed.
+    pub(super) has_gaps: bool,
 }
 
 /// `quotas` are read after the count. What was debited meanwhile may be missing in it, so it is added: too much for a moment,
 /// never too little. A debit that comes later still makes the write conflict.
 pub(super) fn plan(tallies: &[Tally], quotas: Vec<Object>) -> Plan {
-    let mut plan = Plan { look_again: Some(RECOUNT), ..Plan::nothing() };
+    let mut plan = Plan::waiting(RECOUNT);
     for quota in quotas {
         // Else its change wakes the next pass.
         let is_same =
@@ -39,19 +41,26 @@ pub(super) fn plan(tallies: &[Tally], quotas: Vec<Object>) -> Plan {
             plan.look_again_in(Duration::ZERO);
         } else if hard != shown_hard {
             plan.look_again_in(RECOUNT_NEW);
-        } else if hard.names().ne(tally.counted.names()) {
+        } else if tally.has_gaps {
             plan.look_again_in(RECOUNT_UNKNOWN);
         }
         if hard != shown_hard || used != shown {
-            let namespace = quota.namespace().unwrap_or_default();
-            let target = Target::namespaced(Kind::ResourceQuota.resource(), namespace, quota.name());
-            let mut body = quota.into_value();
-            (body["apiVersion"], body["kind"]) = (json!("v1"), json!("ResourceQuota"));
-            body["status"] = json!({"hard": hard, "used": used});
-            plan.actions.push(Action::Replace { target, subresource: "status", body });
+            plan.actions.push(write(quota, &hard, &used));
         }
     }
     plan
+}
+
+/// Under the quota's resourceVersion.
+pub(super) fn write(quota: Object, hard: &Amounts, used: &Amounts) -> Action {
+    let namespace = quota.namespace().unwrap_or_default();
+    let target = Target::namespaced(Kind::ResourceQuota.resource(), namespace, quota.name());
+
+    let mut body = quota.into_value();
+    body["apiVersion"] = json!("v1");
+    body["kind"] = json!("ResourceQuota");
+    body["status"] = json!({"hard": hard, "used": used});
+    Action::Replace { target, subresource: "status", body }
 }
 
 #[cfg(test)]
@@ -67,8 +76,9 @@ mod tests {
             Object::from_value(json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "9"}}, "status": status}))
                 .unwrap()
         };
+        let has_gaps = counted.is_none();
         let counted = Amounts::read(counted.map(|count| json!({"pods": count})).as_ref());
-        let plan = plan(&[Tally { quota: quota(before), counted }], vec![quota(after)]);
+        let plan = plan(&[Tally { quota: quota(before), counted, has_gaps }], vec![quota(after)]);
         let used = plan.actions.iter().map(|action| match action {
             Action::Replace { body, .. } => body["status"]["used"]["pods"].clone(),
             other => panic!("{other:?}"),

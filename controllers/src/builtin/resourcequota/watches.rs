@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use kube::api::{Api, DynamicObject, PartialObjectMeta};
-use quorate_api::name::ObjectKey;
 use quorate_env::{Env, Scope};
 use quorate_reflector::{Event, Watch};
 use tokio::sync::watch;
 
+use super::Backlogs;
+use super::backlog::Kinds;
 use crate::control_loop::ControllerLoop;
 use crate::kind::{Kind, ResourceType};
 
@@ -36,6 +37,7 @@ pub(super) fn want(wanted: &mut Wanted, namespace: &str, kinds: BTreeSet<Resourc
 pub(super) struct Watches {
     pub(super) client: kube::Client,
     pub(super) wanted: watch::Receiver<Wanted>,
+    pub(super) backlogs: Backlogs,
     pub(super) control_loop: Arc<ControllerLoop>,
     pub(super) env: Env,
 }
@@ -74,6 +76,6 @@ impl Watches {
     fn wake(&self, kind: &ResourceType, only: Option<&str>) {
         let wanted = self.wanted.borrow();
         let namespaces = wanted.get(kind).into_iter().flatten().filter(|own| only.is_none_or(|only| only == *own));
-        self.control_loop.add(namespaces.map(ObjectKey::cluster).collect());
+        self.control_loop.add(namespaces.map(|own| self.backlogs.note(own, Kinds::one(kind.clone()))).collect());
     }
 }

@@ -43,7 +43,7 @@ fn the_intolerant_go_at_once() {
 fn patience_counts_from_the_taint() {
     let (pod, taints) = (pod(&patience(Some(5))), [taint("k", Some("2026-01-01T00:01:00Z"))]);
     let early = plan(&pod, &taints, at("2026-01-01T00:01:02Z"), at("2026-01-01T00:01:02Z"));
-    assert_eq!(early, Plan { actions: Vec::new(), look_again: Some(Duration::from_secs(3)) });
+    assert_eq!(early, Plan::waiting(Duration::from_secs(3)));
     assert_eq!(plan(&pod, &taints, at("2026-01-01T00:01:02Z"), at("2026-01-01T00:01:05Z")).actions.len(), 3);
 }
 

@@ -21,6 +21,7 @@ fn pass(cache: &Arc<Cache>, minutes: i64) -> Pass {
         cache: Arc::clone(cache),
         now: Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes),
         last_failure: None,
+        is_retry: false,
         grace: crate::grace::Grace::default(),
     }
 }

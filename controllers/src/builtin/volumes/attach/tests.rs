@@ -42,6 +42,7 @@ impl Scene {
             cache: Arc::clone(&self.cache),
             now: Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes),
             last_failure: None,
+            is_retry: false,
             grace: crate::grace::Grace::default(),
         };
         matches!(self.controller.plan(&pass, &ObjectKey::cluster(DISK)).actions[..], [Action::Delete(_)])

@@ -1,0 +1,213 @@
+//! Counts a namespace's pods from the cache.
+//!
+//! A debit has the revision of its pod's write. So once the pods' watch has reached a quota's revision, the cache has every
+//! pod that this version of the quota was debited for, and a count may replace its status under that revision.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use quorate_api::object::Object;
+use quorate_api::quantity::Quantity;
+use quorate_api::quota::{Amounts, Devices, Metered, Scope};
+use serde_json::json;
+
+use super::count::is_extended;
+use super::plan::write;
+use crate::informer::{Cache, parse_revision};
+use crate::objects::{Pod, Projected, ResourceQuota};
+use crate::plan::{Plan, Postponable};
+
+/// The scopes whose fields a cached pod has.
+const SCOPES: [&str; 5] = ["Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass"];
+
+/// Why the cache cannot tell what the pods use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unknown {
+    /// The watch of the pods or of the quotas may be behind the other.
+    Behind,
+    /// A quota or a pod needs fields that are not cached.
+    NotCached,
+}
+
+pub(super) fn plan(cache: &Cache, namespace: &str, now: Timestamp) -> Result<Plan, Unknown> {
+    // In this order: the pods are then at least as new as `seen`.
+    let quotas = cache.quotas.select(namespace, |_| true);
+    let seen = cache.pods.revision();
+    let pods = cache.pods.select(namespace, |_| true);
+
+    let mut plan = Plan { postponable: Postponable::All, ..Plan::nothing() };
+    for quota in quotas {
+        let whole = as_object(&quota).ok_or(Unknown::NotCached)?;
+        // A new limit waits for a count of all kinds.
+        if Amounts::read(whole.get("/spec/hard")) != quota.status.hard {
+            continue;
+        }
+
+        let counted = count(&quota.status.hard, &Scope::all_of(&whole), &pods, now).ok_or(Unknown::NotCached)?;
+        let shown = quota.status.used.clone().named_in(&counted);
+        if counted == shown {
+            continue;
+        }
+        if seen < parse_revision(quota.resource_version()) || !counted.clone().beyond(&shown).is_empty() {
+            return Err(Unknown::Behind);
+        }
+
+        if is_half_used(&quota.status.hard, &shown) {
+            plan.postponable = Postponable::Nothing;
+        }
+        let mut used = quota.status.used.clone();
+        used.replace_by(counted);
+        plan.actions.push(write(whole, &quota.status.hard, &used));
+    }
+    Ok(plan)
+}
+
+/// Then a client may soon be refused, or be waiting already.
+fn is_half_used(hard: &Amounts, used: &Amounts) -> bool {
+    used.iter().any(|(name, amount)| !amount.is_zero() && Some(&amount.saturating_add(amount)) >= hard.get(name))
+}
+
+fn as_object(quota: &ResourceQuota) -> Option<Object> {
+    Object::from_value(json!({"metadata": quota.metadata, "spec": quota.spec})).ok()
+}
+
+/// What the pods use of the limits that pods draw on.
+fn count(hard: &Amounts, scopes: &[Scope], pods: &[Arc<Pod>], now: Timestamp) -> Option<Amounts> {
+    let metered = Metered::of("", "pods")?;
+    let devices = Devices::default();
+    let mut sum = Amounts::default();
+    for name in hard.names().filter(|name| metered.draws_on(name, &devices)) {
+        sum.set(name, Quantity::zero());
+    }
+    if sum.is_empty() {
+        return Some(sum);
+    }
+
+    let has_scopes = scopes.iter().all(|scope| SCOPES.contains(&scope.name.as_str()));
+    if !has_scopes || sum.names().any(is_extended) || pods.iter().any(|pod| pod.may_be_resized()) {
+        return None;
+    }
+
+    // Replicas are neighbours by name, and are measured once.
+    for alike in pods.chunk_by(|one, next| one.is_metered_as(next)) {
+        let pod = alike.first()?.metered()?;
+        if scopes.iter().all(|scope| scope.holds(metered.measure, &pod)) {
+            let mut usage = Amounts::default();
+            for (name, amount) in metered.usage(&pod, &devices, now).named_in(hard).iter() {
+                usage.set(name, amount.checked_mul(i64::try_from(alike.len()).ok()?)?);
+            }
+            sum.add(&usage);
+        }
+    }
+    Some(sum)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::plan::Action;
+
+    fn now() -> Timestamp {
+        "2026-01-01T00:10:00Z".parse().unwrap()
+    }
+
+    fn resources(cpu: &str, memory: &str) -> Value {
+        json!({"requests": {"cpu": cpu, "ephemeral-storage": "1Gi", "hugepages-2Mi": "4Mi"}, "limits": {"memory": memory}})
+    }
+
+    /// Each differs from the one before it in one field that a quota reads.
+    fn pods() -> Vec<Value> {
+        let init = json!([
+            {"name": "sidecar", "restartPolicy": "Always", "resources": resources("50m", "1Mi")},
+            {"name": "init", "resources": resources("2", "1Gi")},
+        ]);
+        let changes = [
+            json!({}),
+            json!({}),
+            json!({"spec": {"containers": [{"name": "c", "resources": resources("300m", "5Mi")}]}}),
+            json!({"spec": {"initContainers": init}}),
+            json!({"spec": {"overhead": {"cpu": "7m", "memory": "3Mi"}}}),
+            json!({"spec": {"resources": resources("3", "2Gi")}}),
+            json!({"spec": {"activeDeadlineSeconds": 60}}),
+            json!({"spec": {"priorityClassName": "high"}}),
+            json!({"status": {"qosClass": "BestEffort"}}),
+            json!({"metadata": {"deletionTimestamp": "2026-01-01T00:09:00Z", "deletionGracePeriodSeconds": 90, "generation": 2}}),
+            json!({"metadata": {"deletionGracePeriodSeconds": 30}}),
+            json!({"metadata": {"deletionTimestamp": "2026-01-01T00:09:50Z"}}),
+            json!({"status": {"phase": "Succeeded"}}),
+        ];
+
+        let mut pod = json!({
+            "metadata": {"namespace": "a", "generation": 1, "resourceVersion": "5"},
+            "spec": {"containers": [{"name": "c", "resources": resources("100m", "64Mi")}]},
+            "status": {"phase": "Running", "qosClass": "Burstable"},
+        });
+        let next = |(number, change): (usize, &Value)| {
+            pod = quorate_api::patch::merge::apply(&pod, change);
+            pod["metadata"]["name"] = json!(format!("p{number:02}"));
+            pod.clone()
+        };
+        changes.iter().enumerate().map(next).collect()
+    }
+
+    #[test]
+    fn cached_pods_use_what_admission_has_debited_for_them() {
+        let names = ["pods", "count/pods", "cpu", "limits.memory", "requests.ephemeral-storage", "hugepages-2Mi"];
+        let hard = Amounts::read(Some(&names.into_iter().map(|name| (name, "1")).collect()));
+        let metered = Metered::of("", "pods").unwrap();
+        let cached: Vec<Arc<Pod>> = pods().into_iter().map(|pod| serde_json::from_value(pod).unwrap()).collect();
+
+        for name in SCOPES {
+            let scope = Scope { name: name.to_owned(), operator: "In".to_owned(), values: vec!["high".to_owned()] };
+            let whole = pods().into_iter().map(|pod| Object::from_value(pod).unwrap());
+            let mut debited = Amounts::default();
+            for pod in whole.filter(|pod| scope.holds(metered.measure, pod)) {
+                debited.add(&metered.usage(&pod, &Devices::default(), now()));
+            }
+
+            assert_eq!(count(&hard, &[scope], &cached, now()), Some(debited.named_in(&hard)), "{name}");
+        }
+    }
+
+    /// With two pods, the newest of revision 5.
+    fn planned(revision: &str, used: &str, spec: &Value) -> Result<(Vec<Value>, Postponable), Unknown> {
+        let cache = Cache::default();
+        for pod in pods().into_iter().take(2) {
+            cache.pods.put(serde_json::from_value(pod).unwrap());
+        }
+        let spec = quorate_api::patch::merge::apply(&json!({"hard": {"pods": "10", "secrets": "4"}}), spec);
+        let quota = json!({
+            "metadata": {"name": "q", "namespace": "a", "resourceVersion": revision},
+            "spec": spec, "status": {"hard": spec["hard"], "used": {"pods": used, "secrets": "3"}},
+        });
+        cache.quotas.put(serde_json::from_value(quota).unwrap());
+
+        let plan = plan(&cache, "a", now())?;
+        let written = plan.actions.iter().map(|action| match action {
+            Action::Replace { body, .. } => json!([body["metadata"]["resourceVersion"], body["status"]["used"]]),
+            other => panic!("{other:?}"),
+        });
+        Ok((written.collect(), plan.postponable))
+    }
+
+    #[test]
+    fn nothing_is_given_back_that_a_pod_may_use_which_the_cache_lacks() {
+        let given_back = vec![json!(["5", {"pods": "2", "secrets": "3"}])];
+        assert_eq!(planned("5", "3", &json!({})), Ok((given_back.clone(), Postponable::All)));
+        assert_eq!(planned("5", "5", &json!({})), Ok((given_back, Postponable::Nothing)), "half of it is in use");
+        assert_eq!(planned("6", "3", &json!({})), Err(Unknown::Behind), "revision 6 may have created a pod");
+        assert_eq!(planned("4", "1", &json!({})), Err(Unknown::Behind), "the second debit may be on its way");
+        assert_eq!(planned("6", "2", &json!({})), Ok((vec![], Postponable::All)));
+    }
+
+    #[test]
+    fn devices_and_affinities_are_not_counted_from_the_cache() {
+        for spec in
+            [json!({"hard": {"requests.example.com/gpu": "1"}}), json!({"scopes": ["CrossNamespacePodAffinity"]})]
+        {
+            assert_eq!(planned("5", "3", &spec), Err(Unknown::NotCached));
+        }
+    }
+}
