@@ -193,6 +193,9 @@ backup-short: root programs ## All members are lost, and restored from a real S3
 network-short: root programs ## The virtual IP moves when its holder loses power
 	tests/network/short $(QUICK)
 
+request-budget: programs ## A rolling update replaces a pod with at most 30 requests
+	python3 -B bench/day.py $(QUICK)/quorate --budget=30 --namespaces=1 --nodes=1
+
 ##@ Before a release
 
 tiers: ## List the tiers: long tests, tests beside upstream's programs, and benchmarks; `make NAME` runs one

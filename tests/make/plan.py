@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 # How many steps may run at once while a step runs, itself included.
-#: It asserts that a failover takes less than a second.
+#: It asserts that a failover takes less than a second, or that writes within one are merged.
 ALONE = 1
 #: It has bounds of a few seconds, measures load, or keeps both cores busy by itself.
 PAIRED = 2
@@ -134,6 +134,7 @@ def script_steps(programs: Path) -> list[Step]:
         as_root("zone-loss", WATCHFUL, *zones, *python, "tests/zone_loss.py", programs / "quorate"),
         as_root("backup-short", PATIENT, "tests/backup/short", programs),
         as_root("network-short", WATCHFUL, "tests/network/short", programs),
+        Step("request-budget", ["make", "--no-print-directory", "--assume-old=programs", "request-budget"], company=ALONE),
         Step("script-tests", ["make", "--no-print-directory", "script-tests"], company=PATIENT),
     ]
 

@@ -231,6 +231,10 @@ bench-backup: root tools
 	FILES=100000 tests/backup/run $(BUILT)/quorate volume_trial
 	tests/backup/run $(BUILT)/quorate local_figure
 
+bench-day: root build
+	built=$$(tests/peers/build kube-apiserver etcd kube-controller-manager kube-scheduler) && \
+	  python3 -B bench/day.py $(BUILT)/quorate --peers "$$built" --namespaces $(or $(NAMESPACES),150) --rounds $(or $(ROUNDS),3)
+
 bench-jobs: root tools
 	bench/jobs
 
