@@ -80,7 +80,8 @@ class Day:
         stack.enter_context(process(home / "nodes.log", options.quorate, "node", "--log-level=error", *flags))
         until_started("the nodes", lambda: self.kubectl("get", "nodes", "--no-headers").count(" Ready ") == options.nodes)
 
-        self.deployments = self.watch("deployments", "{.status.observedGeneration} {.status.updatedReplicas} {.status.availableReplicas} {.status.replicas}")
+        counts = ["observedGeneration", "updatedReplicas", "availableReplicas", "replicas", "terminatingReplicas"]
+        self.deployments = self.watch("deployments", " ".join(f"{{.status.{count}}}" for count in counts))
         self.sets = self.watch("statefulsets", "{.status.availableReplicas}")
         self.jobs = self.watch("jobs", "{.status.succeeded}")
         self.phases = self.watch("namespaces", "{.status.phase}")
@@ -108,7 +109,7 @@ class Day:
         until(f"the state {state!r}", lambda: list(states.values()).count(state) == in_each_namespace * len(self.namespaces))
 
     def expect_release(self, release: int) -> None:
-        self.expect(self.deployments, f"{release} {REPLICAS} {REPLICAS} {REPLICAS}", len(APPLICATIONS))
+        self.expect(self.deployments, f"{release} {REPLICAS} {REPLICAS} {REPLICAS} 0", len(APPLICATIONS))
 
     def apply(self, objects: Iterable[Object]) -> None:
         self.kubectl("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": list(objects)}))
