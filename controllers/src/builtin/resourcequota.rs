@@ -88,7 +88,7 @@ fn has_other_terms(old: &ResourceQuota, new: &ResourceQuota) -> bool {
         || old.status.used.names().ne(new.status.used.names())
 }
 
-/// The status ends a resize.
+/// Any change of a resized pod counts, because its status reports when the resize is complete.
 fn has_other_usage(old: &Pod, new: &Pod) -> bool {
     old.uid() != new.uid()
         || old.is_finished() != new.is_finished()

@@ -46,7 +46,7 @@ impl Kinds {
     }
 }
 
-/// What has happened since the last pass that bears on the count of the pods.
+/// The changes since the last pass that affect the count of the pods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum News {
     #[default]
@@ -71,7 +71,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// No kind stands for a change of a quota's status.
+    /// An empty set means that only a quota's status has changed.
     pub(super) fn note(&mut self, changed: Kinds) {
         if changed == Kinds::one(Kind::Pod.resource()) {
             self.news = News::Pods;

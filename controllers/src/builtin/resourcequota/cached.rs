@@ -20,7 +20,7 @@ use crate::plan::{Plan, Postponable};
 /// The scopes whose fields a cached pod has.
 const SCOPES: [&str; 5] = ["Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass"];
 
-/// Why the cache cannot tell what the pods use.
+/// Why the pods cannot be counted from the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unknown {
     /// The watch of the pods or of the quotas may be behind the other.

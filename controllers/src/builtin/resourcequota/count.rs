@@ -57,7 +57,7 @@ impl Counter {
         Ok(quotas)
     }
 
-    /// Also tells which kinds the quotas are about. What a kind draws on stays uncounted if it is not among the `changed`,
+    /// Also returns which kinds the quotas are about. What a kind draws on stays uncounted if it is not among the `changed`,
     /// or cannot be listed.
     pub(super) async fn count(
         &self,
