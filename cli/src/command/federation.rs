@@ -37,7 +37,7 @@ pub(crate) enum Federation {
     /// Print a kubeconfig with a context for each member cluster, through the hub, and a context `all` that spans them.
     Kubeconfig(kubeconfig::Kubeconfig),
     // Placement.
-    /// Say which clusters get the objects of a namespace. Replaces the flags of an earlier `place`.
+    /// Say which clusters get the objects of a namespace. Settings whose flags are not given are kept.
     Place(Box<place::Place>),
     /// Take a namespace that runs in a member cluster into the hub, without restarting a pod.
     Adopt(adopt::Adopt),

@@ -19,12 +19,14 @@ pub(crate) struct Export {
     /// The Service, which becomes NAME.NAMESPACE.svc.clusterset.local in every cluster that has the namespace.
     #[arg(value_name = "NAMESPACE/NAME", value_parser = service)]
     service: (String, String),
-    /// Also use the next tier of clusters when fewer endpoints are ready: a share or a number [default: 70%].
-    #[arg(long, value_name = "PERCENT%|COUNT", value_parser = threshold)]
+    /// Also use the next tier of clusters when fewer endpoints are ready: a share or a number. Kept until
+    /// `--spill-over-below=` [default: 70%].
+    #[arg(long, value_name = "PERCENT%|COUNT", value_parser = |text: &str| setting(SPILL_OVER_ANNOTATION, text))]
     spill_over_below: Option<String>,
     /// Keep other clusters from connecting to the endpoints to check them. A cluster that dies then stays in rotation.
-    #[arg(long)]
-    no_probes: bool,
+    /// Kept until `=false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    no_probes: Option<bool>,
     /// Divide connections among clusters however far they are, such as eu=90,us=10; 0 drains. Kept until `--weights=`.
     #[arg(long, value_name = "CLUSTER=WEIGHT,...", value_parser = |text: &str| setting(WEIGHTS_ANNOTATION, text))]
     weights: Option<String>,
@@ -55,10 +57,6 @@ fn service(text: &str) -> Result<(String, String), String> {
     Ok((namespace.to_owned(), name.to_owned()))
 }
 
-fn threshold(text: &str) -> Result<String, String> {
-    validate_annotation(SPILL_OVER_ANNOTATION, text).map(|()| text.to_owned())
-}
-
 /// An empty value removes the setting.
 fn setting(annotation: &str, text: &str) -> Result<String, String> {
     if !text.is_empty() {
@@ -67,13 +65,16 @@ fn setting(annotation: &str, text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Sets the annotations that outlast a call without their flag: shifting weights must not take a host off the internet.
+/// Each annotation outlasts a call without its flag: shifting weights must not take a host off the internet.
 /// Returns a merge patch of those that the flags remove.
 fn keep_or_set(flags: &Export, existing: &Value, annotations: &mut Value) -> Map<String, Value> {
     let mut removed = Map::new();
     let preserve_source = flags.preserve_source.map(|is_set| if is_set { "true" } else { "" });
+    let probe = flags.no_probes.map(|is_set| if is_set { "false" } else { "" });
     let routing = flags.routing.as_deref().or(flags.host.as_deref().filter(|host| host.is_empty()));
     for (key, given) in [
+        (SPILL_OVER_ANNOTATION, flags.spill_over_below.as_deref()),
+        (PROBE_ANNOTATION, probe),
         (WEIGHTS_ANNOTATION, flags.weights.as_deref()),
         (BACKENDS_ANNOTATION, flags.backends.as_deref()),
         (PRESERVE_SOURCE_ANNOTATION, preserve_source),
@@ -128,12 +129,6 @@ async fn export(rest: &Client, flags: &Export) -> anyhow::Result<Value> {
         "apiVersion": EXPORTS.api_version, "kind": EXPORTS.kind,
         "metadata": { "namespace": namespace, "name": name, "annotations": {} },
     });
-    if let Some(threshold) = &flags.spill_over_below {
-        export["metadata"]["annotations"] = json!({ SPILL_OVER_ANNOTATION: threshold });
-    }
-    if flags.no_probes {
-        export["metadata"]["annotations"][PROBE_ANNOTATION] = json!("false");
-    }
     let existing = rest.get(&EXPORTS.path(namespace, name)).await?.unwrap_or_default();
     let removed = keep_or_set(flags, &existing["metadata"]["annotations"], &mut export["metadata"]["annotations"]);
     let has = |key: &str| export["metadata"]["annotations"][key].is_string();
