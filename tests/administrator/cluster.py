@@ -124,6 +124,10 @@ class Administrator:
         return lambda: self.record.writes and self.record.writes[-1].at > since
 
     def is_undisturbed(self) -> bool:
+        """A database that has just been deleted still writes for a moment."""
+        if self.attempt("kubectl", "-n", "shop", "get", "statefulset/db").returncode:
+            return False
+
         nodes = self.attempt("kubectl", "get", "nodes", "-o", "jsonpath={..unschedulable}{..taints}")
         return not nodes.returncode and not nodes.stdout and all(it.is_running() and it.is_connected for it in self.nodes.values())
 
