@@ -16,7 +16,7 @@ from urllib.parse import unquote
 ROADMAP = "docs/roadmap.md"
 RELEASES = "docs/compatibility-promise.md"
 #: These say which commit each result is from.
-RESULTS = ("bench/README.md", "docs/benchmarks.md", "docs/verification.md")
+RESULTS = ("docs/benchmarks.md", "docs/verification.md")
 #: The links of a template are relative to the page that is generated from it.
 TEMPLATES = {"tests/src/differential/document.md": "docs/compatibility.md"}
 
