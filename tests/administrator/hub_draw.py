@@ -97,14 +97,17 @@ $ (kubectl create namespace shop && kubectl label namespace shop pod-security.ku
 
 def epilogue(drawn: list[str]) -> str:
     lines = ["! heal", note("healed")]
+    for cluster in CLUSTERS:
+        lines.append(do(f"quorate federation pause --undo {cluster}"))
+        # The leave of a command that was killed may still be under way.
+        lines.append(do(f"quorate federation drain --undo {cluster} || kubectl wait --for=delete cluster/{cluster} --timeout=90s"))
+
     if any("leave eu --delete-copies" in step for step in drawn):
         # That hands adopted objects back, and they would be in the way of the hub's copies.
         handed_back = "deployments,statefulsets,cronjobs,secrets,rolebindings -l '!federation.quorate.io/managed'"
         lines.append(do(f"kubectl -n legacy get placement/legacy deployment/web && on eu -n legacy delete {handed_back}"))
 
-    for cluster in CLUSTERS:
-        lines.append(do(f"kubectl get cluster {cluster} || {join(cluster)}"))
-        lines += [do(f"quorate federation {verb} --undo {cluster}") for verb in ("pause", "drain")]
+    lines += [do(f"kubectl get cluster {cluster} || {join(cluster)}") for cluster in CLUSTERS]
     for namespace in NAMESPACES:
         lines.append(do(f"kubectl -n {namespace} delete deployment/privileged"))
         lines.append(do(f"kubectl -n {namespace} scale deployment/web --replicas={FINAL_REPLICAS}"))

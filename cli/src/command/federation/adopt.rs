@@ -10,7 +10,7 @@ use quorate_federation::placement::{PLACEMENTS, is_system_namespace};
 use quorate_federation::propagate::adopt::Import;
 use serde_json::json;
 
-use super::join::{Hub, POLL};
+use super::join::{Hub, POLL, ensure_stays};
 use super::place;
 use crate::command;
 
@@ -41,7 +41,7 @@ async fn adopt(flags: &Adopt) -> anyhow::Result<()> {
     ensure!(!is_system_namespace(namespace), "{namespace} is a system namespace, which is never copied");
 
     let hub = flags.hub.connect().await?;
-    place::cluster(&hub, cluster).await?;
+    ensure_stays(&place::cluster(&hub, cluster).await?, cluster)?;
     let mut import =
         Import::plan(&hub, cluster, namespace).await.with_context(|| format!("cannot adopt {}", flags.source))?;
 

@@ -14,7 +14,7 @@ use quorate_federation::propagate::status::report::State;
 use serde_json::json;
 
 use super::dry_run;
-use super::join::{Hub, POLL};
+use super::join::{Hub, POLL, ensure_stays};
 use super::place::cluster;
 use crate::{command, flags};
 
@@ -70,8 +70,12 @@ fn awaited(Stored { spec, status, .. }: &Stored, name: &str) -> Vec<String> {
 
 async fn drain(flags: &Drain) -> anyhow::Result<()> {
     let (hub, name) = (flags.hub.connect().await?, flags.name.as_str());
+    let found = cluster(&hub, name).await?;
+    if flags.undo {
+        ensure_stays(&found, name)?;
+    }
+
     if flags.dry_run {
-        cluster(&hub, name).await?;
         return dry_run::print(&hub, Preview::drain(&hub, name, !flags.undo).await?).await;
     }
     set_taint(&hub, name, !flags.undo).await?;

@@ -155,6 +155,13 @@ pub(super) fn strict(request: Request) -> Request {
     request.query("fieldValidation", "Strict")
 }
 
+/// A leave goes on after its command was interrupted, and nothing cancels it.
+pub(super) fn ensure_stays(cluster: &Value, name: &str) -> anyhow::Result<()> {
+    let is_leaving = cluster["metadata"]["deletionTimestamp"].is_string();
+    ensure!(!is_leaving, "cluster {name} is leaving; join it again once `kubectl get cluster {name}` finds nothing");
+    Ok(())
+}
+
 /// Creates or patches a Cluster. Returns it, and its previous form if it had one.
 pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(Cluster, Option<Value>)> {
     let path = CLUSTERS.path("", name);
@@ -162,8 +169,7 @@ pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::R
     let written = match &previous {
         None => hub.request(&strict(Request::post(cluster::PATH, object))).await?,
         Some(previous) => {
-            let is_leaving = previous["metadata"]["deletionTimestamp"].is_string();
-            ensure!(!is_leaving, "cluster {name} is leaving; wait until `kubectl get cluster {name}` finds nothing");
+            ensure_stays(previous, name)?;
             hub.request(&strict(Request::merge_patch(&path, object))).await?
         }
     };

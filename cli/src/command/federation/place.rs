@@ -13,7 +13,7 @@ use quorate_federation::propagate::preview::Preview;
 use serde_json::{Value, json};
 
 use super::dry_run;
-use super::join::{Hub, POLL};
+use super::join::{Hub, POLL, ensure_stays};
 use crate::{command, flags};
 
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
@@ -245,7 +245,7 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
     let weighted = flags.divide.iter().flatten().map(|(name, _)| name).filter(|name| *name != "*");
     let preferred = flags.prefer.iter().flat_map(|group| group.split(','));
     for name in flags.clusters.iter().chain(weighted).map(String::as_str).chain(preferred) {
-        cluster(&hub, name).await?;
+        ensure_stays(&cluster(&hub, name).await?, name)?;
     }
     let path = PLACEMENTS.path(namespace, namespace);
     let old = hub.get(&path).await?.map(|mut old| old["spec"].take());
