@@ -7,7 +7,7 @@ In the expected output, `<name>` matches any text within a line, `<a|b>` one of 
 lines that are not listed. `<none>` and HTML tags are literal. The order of lines, the amount of white space and bash's
 notices about killed jobs are ignored.
 
-Two steps are replaced. `make build` compiles nothing: it links the binary QUORATE to target/release/quorate. And
+Two steps are replaced. `make` installs and compiles nothing: it links the binary QUORATE to target/release/quorate. And
 `images/build` finds its image made already, because it is copied from the directory IMAGES.
 
 The shell has network, mount and PID namespaces of its own, and its writes to the system's directories go to a temporary
@@ -108,7 +108,7 @@ def prepare_machine(program: Path, images: Path) -> None:
         shutil.copy(images / name, DIRECTORY / "images")
     Path("clone/images").symlink_to(REPOSITORY / "images")
     Path("clone/built").symlink_to(program)
-    Path("clone/Makefile").write_text("build:\n\tmkdir -p target/release && ln -s ../../built target/release/quorate\n")
+    Path("clone/Makefile").write_text("setup-demo:\nbuild:\n\tmkdir -p target/release && ln -s ../../built target/release/quorate\n")
 
 
 def execute(shell: subprocess.Popen[bytes], block: Block) -> tuple[str, list[str]]:
