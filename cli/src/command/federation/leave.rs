@@ -50,7 +50,10 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
         found.with_context(|| format!("there is no cluster {name:?}; `kubectl get clusters` lists the members"))?;
     let account = text(&found, "/status/credential/serviceAccount").to_owned();
     let cluster: Cluster = serde_json::from_value(found)?;
-    let (hosted, _) = placed_namespaces(&hub, name).await?;
+    let mut running = Vec::new();
+    for namespace in placed_namespaces(&hub, name).await? {
+        running.extend(unfinished(&hub, &namespace).await?);
+    }
 
     let mut finalizers = cluster.metadata.finalizers.clone();
     finalizers.retain(|finalizer| finalizer != COPIES_FINALIZER);
@@ -77,18 +80,7 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     command::print(&format!("cluster {name} left\n"))?;
 
     if !flags.delete_copies {
-        let (_, elsewhere) = placed_namespaces(&hub, name).await?;
-        let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-        for namespace in &hosted {
-            for (resource, template) in unfinished(&hub, namespace).await? {
-                if !elsewhere.contains(namespace) {
-                    hand_over(&hub, &resource, &template, name).await?;
-                } else if !is_ready {
-                    let object = describe(&resource, &template);
-                    warn(&format!("{name} was not Ready, so {object} may still run there; stop it in that cluster"));
-                }
-            }
-        }
+        report_running(&hub, &cluster, &running).await?;
     }
     if !account.is_empty() && !is_revoked(&hub, &cluster, deadline).await {
         warn(&format!(
@@ -101,16 +93,10 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The namespaces that are placed in the cluster, and those that are placed in any other.
-async fn placed_namespaces(hub: &Client, cluster: &str) -> anyhow::Result<(BTreeSet<String>, BTreeSet<String>)> {
-    let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
-    for decision in hub.list(&DECISIONS, "", "").await?.items {
-        let namespace = text(&decision, "/spec/namespace");
-        for assigned in items(&decision, "/spec/clusters").iter().filter(|_| !namespace.is_empty()) {
-            if assigned["name"] == cluster { &mut here } else { &mut elsewhere }.insert(namespace.to_owned());
-        }
-    }
-    Ok((here, elsewhere))
+async fn placed_namespaces(hub: &Client, cluster: &str) -> anyhow::Result<BTreeSet<String>> {
+    let decisions = hub.list(&DECISIONS, "", "").await?.items;
+    let here = decisions.iter().filter(|it| items(it, "/spec/clusters").iter().any(|it| it["name"] == cluster));
+    Ok(here.map(|it| text(it, "/spec/namespace")).filter(|it| !it.is_empty()).map(str::to_owned).collect())
 }
 
 /// The templates that run once, and may still run.
@@ -135,28 +121,37 @@ fn describe(resource: &Resource, template: &Value) -> String {
     format!("{kind} {}/{}", text(template, "/metadata/namespace"), text(template, "/metadata/name"))
 }
 
-/// No other cluster replaces the copy, so it keeps running. Its template must then not start in a later one.
-async fn hand_over(hub: &Client, resource: &Resource, template: &Value, cluster: &str) -> anyhow::Result<()> {
-    let (patch, state) = if resource.kind == "Pod" {
-        (json!({"metadata": {"labels": {LOCAL_LABEL: "true"}}}), "labelled local")
-    } else {
-        (json!({"spec": {"suspend": true}}), "suspended")
-    };
-    hub.patch(&resource.path(text(template, "/metadata/namespace"), text(template, "/metadata/name")), &patch).await?;
+/// Names those of the templates whose copies the hub has left running, or could not stop.
+async fn report_running(hub: &Client, cluster: &Cluster, templates: &[(Resource, Value)]) -> anyhow::Result<()> {
+    let name = &cluster.metadata.name;
+    for (resource, template) in templates {
+        let path = resource.path(text(template, "/metadata/namespace"), text(template, "/metadata/name"));
+        let Some(now) = hub.get(&path).await? else { continue };
+        let object = describe(resource, template);
 
-    let object = describe(resource, template);
-    Ok(command::print(&format!(
-        "{object} goes on in {cluster}, so its template is {state}; stop it there before you resume the template\n"
-    ))?)
+        let is_local = now["metadata"]["labels"][LOCAL_LABEL] == "true";
+        if is_local || now["spec"]["suspend"] == true {
+            let state = if is_local { "labelled local" } else { "suspended" };
+            command::print(&format!(
+                "{object} goes on in {name}, so its template is {state}; stop it there before you resume the template\n"
+            ))?;
+        } else if !is_ready(cluster) {
+            warn(&format!("{name} was not Ready, so {object} may still run there; stop it in that cluster"));
+        }
+    }
+    Ok(())
+}
+
+fn is_ready(cluster: &Cluster) -> bool {
+    cluster.condition("Ready").is_some_and(|ready| ready.status == "True")
 }
 
 /// Waits for the hub's Event, unless the hub does not reach the member.
 async fn is_revoked(hub: &Client, cluster: &Cluster, deadline: Instant) -> bool {
     let selector = escape(&format!("involvedObject.uid={},reason={REVOKED_REASON}", cluster.metadata.uid));
     let path = format!("/api/v1/namespaces/default/events?fieldSelector={selector}");
-    let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
     let deadline = deadline.min(hub.env().clock.now() + REVOCATION_TIMEOUT);
-    while is_ready && hub.env().clock.now() < deadline {
+    while is_ready(cluster) && hub.env().clock.now() < deadline {
         match hub.get(&path).await {
             Ok(Some(events)) if items(&events, "/items").is_empty() => hub.env().clock.sleep(POLL).await,
             found => return matches!(found, Ok(Some(_))),

@@ -1,4 +1,9 @@
 //! Lets the deletion of a Cluster finish: once its copies are deleted, or else once nothing runs there that starts elsewhere.
+//!
+//! A Job, CronJob or Pod that no other cluster gets is stranded. Its copy goes on, so its template must not start in a
+//! later cluster.
+
+use std::sync::Arc;
 
 use futures::FutureExt;
 use serde_json::json;
@@ -6,10 +11,15 @@ use serde_json::json;
 use super::Planner;
 use super::jobs::{OUTAGE_WAIT, has_pods};
 use super::members::Peer;
+use super::status::settle;
+use crate::client::{Severity, record_event};
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER, LEAVE_FINALIZER};
 use crate::members::Reach;
+use crate::propagate::LOCAL_LABEL;
+use crate::propagate::decisions::shares;
 use crate::propagate::inputs::deletion::Options;
 use crate::propagate::inputs::kinds;
+use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Entry, Kept, Neighbours, Observed, Step, Want};
 use crate::propagate::writes::outbox::{Slot, Written};
 
@@ -31,6 +41,10 @@ pub(super) fn left_behind(usual: Want, copy: &Observed, is_awaited: bool) -> Wan
     }
 }
 
+pub(super) fn is_suspended(template: &Template) -> bool {
+    template.is_indivisible() && template.body["spec"]["suspend"] == true
+}
+
 fn is_stopping(entry: &Entry) -> bool {
     match (&entry.want, &entry.copy) {
         (Want::Undecided | Want::Wait(..) | Want::Leave(Step::Stop | Step::Remove), _) => true,
@@ -43,10 +57,19 @@ impl Planner {
     /// Call it after planning. A failed write is repeated at the next tick.
     pub(super) fn release_clusters(&mut self) {
         let is_held = |name: &String| [COPIES_FINALIZER, LEAVE_FINALIZER].contains(&name.as_str());
+        let mut stranded = Vec::new();
         for (name, peer) in self.inputs.peers.iter().filter(|(_, peer)| peer.member.cluster.is_leaving()) {
             let metadata = &peer.member.cluster.metadata;
             if !metadata.finalizers.iter().any(is_held) || !self.inputs.members.may_leave(name) || !self.is_done(peer) {
                 continue;
+            }
+
+            if !peer.is_purging() {
+                let Some(templates) = self.stranded_in(name) else { continue };
+                if !templates.is_empty() {
+                    stranded.extend(templates.into_iter().map(|template| (template, name.clone())));
+                    continue;
+                }
             }
 
             let others: Vec<_> = metadata.finalizers.iter().filter(|name| !is_held(name)).collect();
@@ -56,6 +79,60 @@ impl Planner {
             let write = async move { rest.patch(&path, &patch).await.map_or_else(Written::Failed, |_| Written::Done) };
             self.outbox.push(Slot::Cluster(name.clone()), write.boxed());
         }
+
+        for (template, cluster) in stranded {
+            self.keep_from_starting(&template, &cluster);
+        }
+    }
+
+    /// The templates that could still start elsewhere. `None` while a decision may yet take them away from the cluster.
+    fn stranded_in(&self, cluster: &str) -> Option<Vec<Arc<Template>>> {
+        let stays = |name: &str| self.inputs.peers.get(name).is_some_and(|peer| !peer.member.cluster.is_leaving());
+        let is_stranded = |template: &Arc<Template>| {
+            let Some(unit) = self.inputs.claimants(template).first().copied() else { return false };
+            let shares = unit.decision.as_ref().map_or_default(|record| shares::of(template, record, &unit.behaviour));
+            shares.iter().any(|(name, _)| *name == cluster) && !shares.iter().any(|(name, _)| stays(name))
+        };
+
+        let mut found = Vec::new();
+        for (namespace, units) in &self.inputs.units {
+            if !units.values().filter_map(|unit| unit.decision.as_ref()).any(|it| it.involved().contains(cluster)) {
+                continue;
+            }
+            if !self.is_planned(namespace) {
+                return None;
+            }
+
+            let templates = self.inputs.store.templates(namespace).into_iter();
+            let may_start = templates.filter(|it| it.is_indivisible() && !it.finished && !is_suspended(it));
+            found.extend(may_start.filter(is_stranded));
+        }
+        Some(found)
+    }
+
+    fn keep_from_starting(&mut self, template: &Template, cluster: &str) {
+        let (patch, state) = if &*template.kind.id == "pod" {
+            (json!({"metadata": {"uid": template.uid, "labels": {LOCAL_LABEL: "true"}}}), "labelled local")
+        } else {
+            (json!({"metadata": {"uid": template.uid}, "spec": {"suspend": true}}), "suspended")
+        };
+        let message = format!("{} goes on in {cluster}, which leaves, so its template is {state}", template.key);
+
+        let rest = self.inputs.hub.rest.clone();
+        let path = template.kind.path(&template.key);
+        let object = template.reference();
+        let write = async move {
+            let result = rest.patch(&path, &patch).await;
+            if result.is_ok() {
+                record_event(&rest, &object, Severity::Warning, "LeftRunning", &message).await;
+            }
+            settle(&rest, result).await
+        };
+        self.outbox.push(Slot::Stranded(template.key.clone()), write.boxed());
+    }
+
+    fn is_planned(&self, namespace: &str) -> bool {
+        !self.dirty.namespaces.contains(namespace) && self.inputs.units_of(namespace).all(|unit| !unit.writing)
     }
 
     fn is_done(&self, peer: &Peer) -> bool {
@@ -64,9 +141,6 @@ impl Planner {
             return peer.member.is_reachable() && copies.is_complete() && copies.entries.is_empty();
         }
 
-        let is_planned = |namespace: &str| {
-            !self.dirty.namespaces.contains(namespace) && self.inputs.units_of(namespace).all(|unit| !unit.writing)
-        };
         let mut single = copies.entries.iter().filter(|(key, _)| kinds::is_indivisible(&key.kind));
         match peer.member.reach {
             Reach::Unknown => false,
@@ -76,7 +150,7 @@ impl Planner {
             }
             Reach::Reachable => {
                 copies.is_read()
-                    && single.all(|(key, entry)| is_planned(&key.namespace) && !is_stopping(entry))
+                    && single.all(|(key, entry)| self.is_planned(&key.namespace) && !is_stopping(entry))
                     && !copies.entries.values().any(|entry| entry.is_guarded())
             }
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::departures::{left_behind, purged};
+use super::departures::{is_suspended, left_behind, purged};
 use super::jobs::has_ended_unrecorded;
 use super::leftover::Subject;
 use super::loads::has_started;
@@ -316,6 +316,11 @@ impl Planner {
             let is_reachable = peer.is_writable();
             if peer.is_purging() {
                 link.want(key, None, is_reachable, &|copy, neighbours| purged(key, copy, neighbours));
+            } else if peer.member.cluster.is_leaving()
+                && wanted.as_ref().and_then(|it| it.targets.get(name)).is_some_and(|it| is_suspended(&it.template))
+            {
+                // The template of a stranded copy is suspended for the sake of later clusters.
+                link.want(key, None, is_reachable, &|_, _| Want::Keep(Kept::Orphaned));
             } else if let Some(wanted) = wanted.as_mut().filter(|wanted| !wanted.untouched.contains(name)) {
                 let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
                 let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));

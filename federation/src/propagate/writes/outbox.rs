@@ -29,6 +29,8 @@ pub(crate) enum Slot {
     Webhooks(ObjectKey),
     /// The replicas of a template.
     Scale(ObjectKey),
+    /// A template whose copy goes on in a cluster that leaves.
+    Stranded(ObjectKey),
     /// By its id, with the unit that it is stored for, unless it is erased.
     Revision(String, Option<(Arc<str>, PolicyName)>),
     /// An Event about a template.
@@ -45,7 +47,7 @@ impl Slot {
             | Self::DecisionStatus(namespace, _)
             | Self::Revision(_, Some((namespace, _))) => Arc::clone(namespace),
             Self::PolicyStatus(policy) | Self::Policy(policy) => policy.namespace.as_str().into(),
-            Self::Status(key) | Self::Webhooks(key) | Self::Scale(key) | Self::Warning(key) => {
+            Self::Status(key) | Self::Webhooks(key) | Self::Scale(key) | Self::Stranded(key) | Self::Warning(key) => {
                 Arc::clone(&key.namespace)
             }
             Self::Tombstone(_, namespace) => Arc::clone(namespace),

@@ -67,7 +67,8 @@ impl Situation<'_> {
         outdated.retain(|it| self.may_have_claims(template, it) && !self.still_runs(template, it));
         let cluster = self.running(template, wanted).into_iter().find(|it| outdated.contains(it))?;
         let present = placed - &outdated;
-        if !present.iter().any(|it| self.may_have_written(template, it) && self.sites.contains_key(it)) {
+        // This includes a cluster that has left the federation, whose claims are unknown.
+        if !present.iter().any(|it| self.may_have_written(template, it)) {
             return None;
         }
 

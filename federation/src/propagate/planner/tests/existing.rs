@@ -261,6 +261,27 @@ async fn a_workload_returns_to_an_outdated_claim_only_if_the_user_allows_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_claim_stays_outdated_when_the_cluster_with_the_newer_data_leaves() {
+    for spec in [moving_to("eu"), with(divided(), "moveClaims", json!(true))] {
+        let mut lab = moved().await;
+        lab.drained.insert("eu");
+        lab.place("shop", spec).await;
+        lab.leave("us");
+        lab.pass(LONG).await;
+
+        lab.drained.clear();
+        lab.pass(LONG).await;
+        assert_eq!(pods_in_eu(&lab), [0, 0]);
+        assert!(lab.reasons("shop").iter().any(|reason| reason == "OutdatedClaim"), "{:?}", lab.reasons("shop"));
+
+        lab.eu.set(CLAIMS, "shop", "data", None);
+        lab.settle().await;
+        assert_eq!(pods_in_eu(&lab), [0, 1]);
+        lab.depose();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_claim_stays_outdated_through_a_division_a_failover_a_rename_and_another_placement() {
     let mut lab = moved().await;
     create(&lab.hub, "StatefulSet", "db", json!({"replicas": 4}));

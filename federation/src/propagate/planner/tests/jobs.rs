@@ -6,6 +6,7 @@ use super::lab::Lab;
 use super::server::Server;
 use super::{LONG, create, make_ready, only, with};
 use crate::cluster::LEAVE_FINALIZER;
+use crate::propagate::LOCAL_LABEL;
 
 const IN_EU: [Option<u64>; 2] = [Some(1), None];
 const IN_US: [Option<u64>; 2] = [None, Some(1)];
@@ -205,13 +206,7 @@ async fn a_cron_job_is_adopted_where_it_runs_and_is_not_left_running_by_a_drain(
 async fn a_cluster_leaves_with_its_copies_once_what_runs_once_has_stopped_there() {
     let mut lab = training(divided(1000, 1)).await;
     let finalizers = |lab: &Lab| lab.hub.get("clusters", "", "eu").unwrap()["metadata"]["finalizers"].take();
-    lab.hub.patch(
-        "clusters",
-        "",
-        "eu",
-        &json!({"metadata": {"finalizers": [LEAVE_FINALIZER], "deletionTimestamp": "2026-01-01T00:00:00Z"}}),
-    );
-    lab.leaving.insert("eu");
+    lab.leave("eu");
     lab.paused.insert("eu");
     lab.pass(LONG).await;
     for (plural, name) in [("jobs", "train"), ("cronjobs", "report")] {
@@ -224,4 +219,29 @@ async fn a_cluster_leaves_with_its_copies_once_what_runs_once_has_stopped_there(
     lab.settle().await;
     assert_eq!((lab.copies("jobs", "train"), finalizers(&lab)), ([Some(1); 2], json!([])));
     assert_eq!(lab.eu.deletions(), [Value::Null; 0]);
+    assert_eq!(lab.events("LeftRunning"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_has_no_other_cluster_goes_on_in_one_that_leaves_and_does_not_start_in_the_next() {
+    for is_lost in [false, true] {
+        let mut lab = training(only("eu")).await;
+        create(&lab.hub, "Pod", "single", json!({}));
+        lab.settle().await;
+        lab.leave("eu");
+        lab.lost.extend(is_lost.then_some("eu"));
+        lab.pass(LONG).await;
+        lab.depose();
+        lab.pass(LONG).await;
+        assert_eq!(lab.hub.get("clusters", "", "eu").unwrap()["metadata"]["finalizers"], json!([]));
+        assert_eq!(lab.events("LeftRunning").len(), 3);
+
+        for (plural, name) in [("jobs", "train"), ("cronjobs", "report")] {
+            let is_suspended = |server: &Server| server.get(plural, "shop", name).unwrap()["spec"]["suspend"] == true;
+            assert_eq!([&lab.hub, &lab.eu].map(is_suspended), [true, false]);
+        }
+        assert_eq!(lab.hub.get("pods", "shop", "single").unwrap()["metadata"]["labels"][LOCAL_LABEL], "true");
+        assert_eq!(lab.eu.deletions(), [Value::Null; 0]);
+        lab.depose();
+    }
 }

@@ -33,7 +33,7 @@ pub(super) struct Lab {
     pub drained: BTreeSet<&'static str>,
     pub paused: BTreeSet<&'static str>,
     /// The members whose Clusters are deleted, and wait for the finalizer.
-    pub leaving: BTreeSet<&'static str>,
+    leaving: BTreeSet<&'static str>,
     /// Fields of the Clusters' status, by name.
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
@@ -82,6 +82,13 @@ impl Lab {
         if let Some(leader) = self.leader.take() {
             leader.scope.cancel();
         }
+    }
+
+    pub(super) fn leave(&mut self, name: &'static str) {
+        let metadata =
+            json!({"finalizers": [crate::cluster::LEAVE_FINALIZER], "deletionTimestamp": "2026-01-01T00:00:00Z"});
+        self.hub.patch("clusters", "", name, &json!({"metadata": metadata}));
+        self.leaving.insert(name);
     }
 
     /// Replaces the Clusters by new ones for the same members.
