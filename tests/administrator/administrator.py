@@ -2,6 +2,7 @@
 
 PLAYER is the command that plays a script of that subject. SEEDS scripts run, from FIRST on or from a random seed, and JOBS at a time.
 One that fails is saved in FOLDER, and so is its shortest form that fails alike, unless REDUCE is 0.
+Players append the outcome of each command that they did not kill to the file that ADMINISTRATOR_OUTCOMES names.
 """
 
 import os
@@ -10,6 +11,8 @@ import re
 import shlex
 import subprocess
 import sys
+import threading
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,13 +20,16 @@ from types import ModuleType
 
 import cluster_draw
 import hub_draw
+from harness.commands import setting
 
 Steps = list[str]
 SUBJECTS: dict[str, ModuleType] = {"hub": hub_draw, "cluster": cluster_draw}
+FIRST, SEEDS, JOBS = setting("FIRST", random.randrange(10**9), least=0), setting("SEEDS", 20), setting("JOBS", 3)
+REDUCES = setting("REDUCE", 1, least=0)
+#: Any command may fail, but one that fails this often and never succeeds has not been judged.
+ENOUGH_ATTEMPTS = 10
 
-
-def setting(name: str, default: int) -> int:
-    return int(os.environ.get(name) or default)
+interrupted = threading.Event()
 
 
 def play(player: list[str], file: Path, script: str) -> list[str]:
@@ -32,6 +38,8 @@ def play(player: list[str], file: Path, script: str) -> list[str]:
     ended = subprocess.run([*player, file], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     file.with_suffix(".log").write_text(ended.stdout)
 
+    if interrupted.is_set():
+        raise KeyboardInterrupt
     if ended.returncode == 0:
         return []
     return re.findall(r"^VIOLATION (.*)", ended.stdout, re.MULTILINE) or ["the script broke off"]
@@ -62,23 +70,49 @@ def judge(subject: ModuleType, player: list[str], folder: Path, seed: int) -> bo
         file.with_suffix(".log").unlink()
         return True
 
-    if setting("REDUCE", 1):
-        file = folder / f"{seed}-shortest.txt"
-        steps = reduce(steps, lambda shorter: found[0] in play(player, file, subject.script(shorter)))
-        play(player, file, subject.script(steps))
-    print(f"seed {seed}: {len(steps)} steps; repeat them with {shlex.join([*player, str(file)])}", flush=True)
+    if REDUCES:
+        shortest = folder / f"{seed}-shortest.txt"
+
+        def fails_alike(shorter: Steps) -> bool:
+            return found[0] in play(player, shortest, subject.script(shorter))
+
+        if fails_alike(steps) and fails_alike(reduced := reduce(steps, fails_alike)):
+            file, steps = shortest, reduced
+        else:
+            print(f"seed {seed}: the failure does not recur in every run, so it is not reduced", flush=True)
+
+    print(f"seed {seed}: {len(steps)} steps, whose output is in {file.with_suffix('.log')}; repeat them with {shlex.join([*player, str(file)])}", flush=True)
     return False
+
+
+def summary(outcomes: list[str]) -> tuple[str, list[str]]:
+    """Of lines `STATUS COMMAND`: how often each command has succeeded, and those that never did."""
+    pairs = [line.split(" ", 1) for line in outcomes]
+    attempts = Counter(command for _, command in pairs)
+    successes = Counter(command for status, command in pairs if status == "0")
+
+    text = ", ".join(f"{command} {successes[command]} of {count}" for command, count in sorted(attempts.items()))
+    return text, [command for command, count in attempts.items() if count >= ENOUGH_ATTEMPTS and not successes[command]]
 
 
 def main(subject: ModuleType, folder: Path, player: list[str]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    first = setting("FIRST", random.randrange(10**9))
-    seeds = range(first, first + setting("SEEDS", 20))
+    seeds = range(FIRST, FIRST + SEEDS)
+    outcomes = folder / f"outcomes-{FIRST}.txt"
+    outcomes.write_text("")
+    os.environ["ADMINISTRATOR_OUTCOMES"] = str(outcomes)
+    print(f"seeds {seeds[0]} to {seeds[-1]}; each takes a few minutes", flush=True)
 
-    with ThreadPoolExecutor(setting("JOBS", 3)) as pool:
-        passed = sum(pool.map(lambda seed: judge(subject, player, folder, seed), seeds))
-    print(f"seeds {seeds[0]} to {seeds[-1]}: {len(seeds) - passed} with a violation")
-    sys.exit(passed < len(seeds))
+    with ThreadPoolExecutor(JOBS) as pool:
+        try:
+            passed = sum(pool.map(lambda seed: judge(subject, player, folder, seed), seeds))
+        except KeyboardInterrupt:
+            interrupted.set()
+            sys.exit("interrupted; the running scripts are cleaning up")
+
+    text, failing = summary(outcomes.read_text().splitlines())
+    print(f"commands that succeeded: {text}\nseeds {seeds[0]} to {seeds[-1]}: {len(seeds) - passed} with a violation")
+    sys.exit(f"never succeeded: {', '.join(failing)}" if failing else passed < len(seeds))
 
 
 if __name__ == "__main__":

@@ -17,9 +17,11 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 
 import cluster_apps as apps
+import outcomes
 from bucket import Proxy
 from cluster_checks import Consent, Record, violations
 from cluster_lab import (
@@ -45,6 +47,7 @@ LAG = 4
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 ROTATION = ["trust", "sign", "retire"]
 WAIT = "--timeout=60s"
+USAGE_ERROR = 2
 recovers = Waiter(RECOVERY_LIMIT, pause=2, tolerate=until.tolerate)
 
 
@@ -103,6 +106,11 @@ class Administrator:
         was_healthy = self.is_undisturbed() and self.is_writing()
         done = self.attempt(*killer, self.program if words[0] == "quorate" else words[0], *words[1:])
         self.say(f"  {' '.join(map(str, words))}: status {done.returncode}\n{''.join(f'\t{line}\n' for line in (done.stdout + done.stderr).splitlines()[-14:])}".rstrip())
+
+        if not killer:
+            outcomes.report(" ".join(takewhile(lambda word: re.fullmatch("[a-z]+", word), map(str, words[:3]))), done.returncode)
+        if done.returncode == USAGE_ERROR:
+            self.record.seen.append(f"commands: {words[1]} does not accept its flags")
 
         # A drain stops the database on purpose, and cannot start it elsewhere.
         if done.returncode and was_healthy and "drain" not in words:

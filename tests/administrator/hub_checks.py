@@ -9,10 +9,19 @@ from hub_record import Item, Record, Sample
 
 #: Seconds after the end of a cut in which the hub may still act on it.
 AFTERMATH = 10
+USAGE_ERROR = 2
 
 
-def gave_up(record: Record, namespace: str, until: float, cluster: str = r"\w+") -> bool:
-    return bool(record.said(rf"delete namespace {namespace}|leave {cluster} --delete-copies", until))
+def gave_up(record: Record, namespace: str, until: float) -> bool:
+    return bool(record.said(rf"delete namespace {namespace}|leave \w+ --delete-copies", until))
+
+
+def may_delete_claims(record: Record, namespace: str, cluster: str, at: float) -> bool:
+    """A leave has done its work once the cluster has joined again."""
+    leaves = record.said(f"leave {cluster} --delete-copies", at)
+    joins = [it for it in record.said(f"^quorate federation join {cluster}", at - AFTERMATH) if it.status == 0]
+    is_leaving = bool(leaves) and all(it.began < leaves[-1].began for it in joins)
+    return is_leaving or bool(record.said(f"delete namespace {namespace}", at))
 
 
 def was_cut(record: Record, at: float) -> bool:
@@ -25,7 +34,7 @@ def lost_claims(record: Record) -> Iterator[str]:
     for sample in record.samples:
         present = {it.uid: it for it in sample.of("PersistentVolumeClaim") if it.is_active}
         for gone in (known[uid] for uid in known.keys() - present.keys()):
-            if gone.name == "own" or not gave_up(record, gone.namespace, sample.at, gone.cluster):
+            if gone.name == "own" or not may_delete_claims(record, gone.namespace, gone.cluster, sample.at):
                 yield f"the claim {gone.namespace}/{gone.name} in {gone.cluster} was deleted"
         known = present
 
@@ -86,12 +95,18 @@ def exceeded_limits(record: Record) -> Iterator[str]:
         yield from (f"a privileged pod of shop is in {it.cluster}" for it in pods if it.value == "privileged")
 
 
+def was_undone(record: Record, namespace: str, value: int, at: float) -> bool:
+    """Whether a rollout was undone after the edit that set this value."""
+    edits = record.said(f'-n {namespace} patch .*"{value}"', at)
+    return any(undo.began > edit.began for undo in record.said(f"rollout undo -n {namespace}", at) for edit in edits)
+
+
 def returned_rights(record: Record) -> Iterator[str]:
     latest: dict[tuple[str, str, str], int] = defaultdict(int)
     for sample in record.samples:
         for it in (it for it in sample.of("Secret") + sample.of("RoleBinding") if it.value.isdigit()):
             key = (it.kind, it.namespace, it.cluster)
-            if int(it.value) < latest[key] and not record.said(f"rollout undo -n {it.namespace}", sample.at):
+            if int(it.value) < latest[key] and not was_undone(record, it.namespace, latest[key], sample.at):
                 yield f"the {it.kind} of {it.namespace} in {it.cluster} went back"
             latest[key] = int(it.value)
 
@@ -117,7 +132,16 @@ def outages(record: Record) -> Iterator[str]:
 def false_successes(record: Record) -> Iterator[str]:
     for command in (it for it in record.commands if it.status == 0 and it.after):
         assert command.after
-        match re.findall(r"federation (\w+) (eu|us)", command.text):
+        match re.findall(r"federation (\w+(?: --undo)?) (eu|us|shop|legacy)", command.text):
+            case [("place", namespace)] if f"Placement/{namespace}/{namespace}" not in command.hub:
+                if not record.said(f"delete namespace {namespace}", command.ended):
+                    yield f"place {namespace} succeeded, but there is no Placement"
+            case [("pause", cluster)] if f"Cluster//{cluster}" in command.hub and f"paused {cluster}" not in command.hub:
+                yield f"pause {cluster} succeeded, but the cluster is not paused"
+            case [("pause --undo", cluster)] if f"paused {cluster}" in command.hub:
+                yield f"pause --undo {cluster} succeeded, but the cluster is paused"
+            case [("drain --undo", cluster)] if f"drained {cluster}" in command.hub:
+                yield f"drain --undo {cluster} succeeded, but the cluster is tainted"
             case [("drain", cluster)]:
                 placed = [name for name in NAMESPACES if f"Placement/{name}/{name}" in command.hub]
                 left = [it for it in command.after.of("Pod", value="web") if it.cluster == cluster and it.namespace in placed and it.is_ready]
@@ -130,6 +154,11 @@ def false_successes(record: Record) -> Iterator[str]:
                 yield f"join {cluster} succeeded, but there is no Cluster"
             case [("adopt", _)] if not {"Deployment/legacy/web", "Placement/legacy/legacy"} <= set(command.hub):
                 yield "adopt succeeded, but the hub lacks the application"
+
+
+def usage_errors(record: Record) -> Iterator[str]:
+    """Such a step has tested nothing."""
+    return (f"`{it.text}` is not accepted" for it in record.commands if it.status == USAGE_ERROR and it.after)
 
 
 def unconverged(record: Record, sample: Sample, hub: list[str]) -> Iterator[str]:
@@ -156,7 +185,7 @@ CHECKS: dict[str, list[Callable[[Record], Iterator[str]]]] = {
     "data": [lost_claims, overwritten_secrets, wrong_data],
     "once": [running_twice],
     "limits": [exceeded_limits, returned_rights, leaked_secrets],
-    "commands": [false_successes, outages],
+    "commands": [false_successes, usage_errors, outages],
 }
 
 

@@ -164,7 +164,9 @@ class Administrator:
 
     def membership(self, _: str) -> str:
         cluster = self.pick(CLUSTERS)
-        return self.pick([self.federation(f"leave {cluster} {WAIT}"), self.federation(f"leave {cluster} --delete-copies {WAIT}"), do(join(cluster))])
+        interrupted = do(join(cluster), f"--kill-after={self.pick([0.1, 0.2, 0.4])}")
+        joins = self.pick([do(join(cluster)), f"{interrupted}\n{do(join(cluster))}"])
+        return self.pick([self.federation(f"leave {cluster} {WAIT}"), self.federation(f"leave {cluster} --delete-copies {WAIT}"), joins])
 
     def deploy(self, namespace: str) -> str:
         number = self.random.randrange(JOBS)

@@ -41,7 +41,7 @@ class Command:
     ended: float = 0
     status: int = 0
     output: str = ""
-    #: Read right after its end: the member clusters, and `KIND/NAMESPACE/NAME` of the hub's objects.
+    #: Read right after its end: the member clusters, `KIND/NAMESPACE/NAME` of the hub's objects, `paused NAME` and `drained NAME`.
     after: Sample | None = None
     hub: list[str] = field(default_factory=list)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import hub_checks as checks
 import hub_draw as draw
-from administrator import reduce
+from administrator import ENOUGH_ATTEMPTS, reduce, summary
 from hub_record import Command, Item, Record, Sample
 
 
@@ -39,6 +39,17 @@ class Checks(unittest.TestCase):
         self.assertEqual(broken([[claim("eu")], []]), ["data"])
         self.assertEqual(broken([[claim("eu")], []], deletion), [])
         self.assertEqual(broken([[claim("us", "own")], []], deletion), ["data"])
+
+    def test_a_leave_excuses_no_claim_after_the_next_join(self) -> None:
+        leave, join = "quorate federation leave eu --delete-copies", "quorate federation join eu"
+        self.assertEqual(broken([[claim("eu")], []], join, leave), [])
+        self.assertEqual(broken([[claim("eu")], []], leave, join), ["data"])
+
+    def test_an_undo_excuses_only_earlier_edits(self) -> None:
+        edit, undo = 'kubectl -n shop patch secret db -p {"password": "2"}', "quorate federation rollout undo -n shop"
+        went_back = [[secret("eu", "2")], [secret("eu", "1")]]
+        self.assertEqual(broken(went_back, edit, undo), [])
+        self.assertEqual(broken(went_back, undo, edit), ["limits"])
 
     def test_a_member_s_secret_keeps_its_data(self) -> None:
         self.assertEqual(broken([[secret("us", "own")], [secret("us", "1")]], PLACE), ["data"])
@@ -73,10 +84,11 @@ class Checks(unittest.TestCase):
 
     def test_a_command_that_succeeds_has_done_its_work(self) -> None:
         after = Sample(1, [pod("eu", "web", is_ready=True)])
-        for text in ("drain eu", "leave eu", "join us", "adopt eu/legacy"):
-            command = Command(f"quorate federation {text}", 0, after=after, hub=["Placement/shop/shop", "Cluster//eu"])
+        for text in ("drain eu", "leave eu", "join us", "adopt eu/legacy", "place legacy", "pause eu", "pause --undo us", "drain --undo us"):
+            command = Command(f"quorate federation {text}", 0, after=after, hub=["Placement/shop/shop", "Cluster//eu", "paused us", "drained us"])
             self.assertEqual(broken([], command), ["commands"], text)
             self.assertEqual(broken([], replace(command, status=1)), [], text)
+            self.assertEqual(broken([], replace(command, status=2)), ["commands"], text)
 
     def test_the_final_state_has_just_the_new_pods(self) -> None:
         hub = ["Placement/shop/shop", "Deployment/shop/web", "Cluster//eu", "Cluster//us"]
@@ -89,6 +101,10 @@ class Scripts(unittest.TestCase):
     def test_a_seed_gives_the_same_steps_again(self) -> None:
         self.assertEqual(draw.Administrator(7).steps(), draw.Administrator(7).steps())
         self.assertNotEqual(draw.Administrator(7).steps(), draw.Administrator(8).steps())
+
+    def test_a_command_that_never_succeeds_is_named(self) -> None:
+        outcomes = ["1 adopt", "0 drain", *["1 drain", "1 place"] * ENOUGH_ATTEMPTS]
+        self.assertEqual(summary(outcomes), ("adopt 0 of 1, drain 1 of 11, place 0 of 10", ["place"]))
 
     def test_a_reduction_keeps_only_the_steps_that_the_failure_needs(self) -> None:
         self.assertEqual(reduce(list("abcdefghijk"), lambda steps: {"c", "j"} <= set(steps)), ["c", "j"])

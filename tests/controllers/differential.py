@@ -16,12 +16,13 @@ from pathlib import Path
 
 import known
 import nodes
+from harness.commands import setting
 from harness.namespaces import loopback_up, run_isolated
 from histories import Step, history
 from normal import Normaliser, differences
 from side import CLUSTER_SCOPED, Side, path, until
 
-FIRST, HISTORIES, JOBS = (int(os.environ.get(name) or default) for name, default in [("FIRST", random.randrange(10**9)), ("HISTORIES", 100), ("JOBS", 16)])
+FIRST, HISTORIES, JOBS = setting("FIRST", random.randrange(10**9), least=0), setting("HISTORIES", 100), setting("JOBS", 16)
 #: Seconds without a change after which equal sides have settled: in the first run, and in the one that confirms a difference.
 #: Upstream's Job controller collects changes for a second.
 QUIET, CONFIRMING_QUIET = 1.5, 4.0
@@ -29,6 +30,10 @@ QUIET, CONFIRMING_QUIET = 1.5, 4.0
 PATIENCE = 18
 #: While a pod has had no attempt. It waits behind the unschedulable pods of all histories, which upstream reports one by one.
 SCHEDULING_PATIENCE = 120
+#: Seconds after which a step's objects should have stopped changing.
+SETTLING_LIMIT = 600
+#: A run in which fewer histories agree to their end has compared too little.
+LEAST_AGREEING = 0.8
 MAX_REPEATS = 40
 RUNS = itertools.count()
 OUTCOMES = {
@@ -58,9 +63,12 @@ class Run:
     def state(self, side: Side) -> known.State:
         return self.normaliser.state(*side.snapshot(self.namespace))
 
+    def with_steps(self, state: known.State) -> known.State:
+        return state | {f"step {number}": [{"title": title}] for number, title in enumerate(self.titles, 1)}
+
     def compare(self) -> list[str]:
         ours, theirs = map(self.state, self.sides)
-        return known.unlisted(differences(ours, theirs), ours, is_final=False)
+        return known.unlisted(differences(ours, theirs), self.with_steps(ours), is_final=False)
 
     def is_scheduling(self) -> bool:
         pods = (pod for side in self.sides for pod in side.all("Pod", self.namespace))
@@ -69,7 +77,8 @@ class Run:
     def settle(self, step: Step) -> None:
         seen, since, found = None, 0.0, None
         is_nudged = False
-        while True:
+        deadline = time.monotonic() + SETTLING_LIMIT
+        while time.monotonic() < deadline:
             for side in self.sides:
                 side.expect_alive()
 
@@ -85,10 +94,11 @@ class Run:
             if found and not is_nudged:
                 self.sides[1].nudge(self.namespace, str(len(self.titles)))
                 is_nudged = True
-            if found and silence >= (SCHEDULING_PATIENCE if self.is_scheduling() else PATIENCE):
+            if found and silence >= step.timer + (SCHEDULING_PATIENCE if self.is_scheduling() else PATIENCE):
                 unlisted = known.unlisted(found, self.state(self.sides[0]), is_final=True)
                 raise Differs(*unlisted) if unlisted else DiffersAsListed
             time.sleep(0.1)
+        raise Differs(f"the objects still change after {SETTLING_LIMIT} s")
 
     def take(self, step: Step) -> None:
         for _ in range(MAX_REPEATS):
@@ -164,11 +174,14 @@ def main(quorate: str, peers: str, *chosen: str) -> None:
         counts = Counter(pool.map(judge, seeds))
     print(*(f"{text}: {counts[outcome]}" for outcome, text in OUTCOMES.items()), sep="\n", flush=True)
 
-    # A run in which many histories end early, or differ by chance, has compared too little.
-    sys.exit(counts["unexplained"] > 0 or not chosen and counts["same"] < 0.8 * len(seeds))
+    if not chosen and counts["same"] < LEAST_AGREEING * len(seeds):
+        sys.exit(f"fewer than {LEAST_AGREEING:.0%} of the histories agree to their end, so too little was compared; run more of them")
+    sys.exit(counts["unexplained"] > 0)
 
 
 if __name__ == "__main__":
+    if not all(seed.isdecimal() for seed in sys.argv[3:]):
+        sys.exit(f"expected seeds, which are whole numbers, not {' '.join(sys.argv[3:])}")
     if "CONTROLLERS_ISOLATED" in os.environ:
         main(*sys.argv[1:])
     with tempfile.TemporaryDirectory() as folder:

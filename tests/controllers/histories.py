@@ -3,7 +3,7 @@
 import json
 import random
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import nodes
@@ -26,6 +26,8 @@ class Step:
     repeats: bool = False
     #: What shows that controllers which work by a timer have acted.
     is_done: Callable[[Side, str], bool] = lambda side, namespace: True
+    #: Seconds that they may take.
+    timer: float = 0
 
 
 def fill(value: object, namespace: str) -> Any:
@@ -49,6 +51,14 @@ def delete(kind: str, name: str, policy: str = "Background") -> Step:
         return side.request("DELETE", path(kind, namespace, fill(name, namespace)), {"propagationPolicy": policy})
 
     return Step(f"delete {kind} {name} in the {policy}", act)
+
+
+def delete_with_pods(node: str) -> Step:
+    def is_done(side: Side, namespace: str) -> bool:
+        return all(pod["spec"].get("nodeName") != f"{namespace}-{node}" for pod in side.all("Pod", namespace))
+
+    # Upstream looks every 20 s, and then waits 40 s more.
+    return replace(delete("Node", f"NS-{node}"), title=f"node {node} is deleted, and its pods are collected", is_done=is_done, timer=80)
 
 
 def on_pod(title: str, app: str, act: Callable[[Side, Object], object]) -> Step:
@@ -235,8 +245,9 @@ class Generator:
                     yield self.deletion(kind, name)
 
         yield run
-        # Last, because its pods are collected by a timer.
-        yield delete("Node", f"NS-{self.pick(self.nodes)}")
+        # Last, because its pods are collected by a timer. Only some histories wait for that.
+        node = self.pick(self.nodes)
+        yield delete("Node", f"NS-{node}") if self.random.random() < 0.8 else delete_with_pods(node)
 
 
 def history(seed: int) -> list[Step]:

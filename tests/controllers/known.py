@@ -8,7 +8,7 @@ from pathlib import Path
 from nodes import is_ready
 from side import Object
 
-#: Ours, from `Normaliser.state`.
+#: Ours, from `Normaliser.state`, and the title of each step under `step N`.
 State = dict[str, list[Object]]
 
 
@@ -56,9 +56,34 @@ def waits_in_order(line: re.Match[str], ours: State) -> bool:
     return False
 
 
+def was_scaled(line: re.Match[str], ours: State) -> bool:
+    """In the step of our transition. Until the surplus pods are deleted, they count as disruptions that are allowed."""
+    [step] = ours[line["step"]]
+    return re.search(rf'(patch \w+ {line["name"]} .*"replicas"|create HorizontalPodAutoscaler {line["name"]} )', step["title"]) is not None
+
+
+def cannot_be_computed(line: re.Match[str], ours: State) -> bool:
+    [budget] = ours[f"PodDisruptionBudget {line['name']}"]
+    return any(it["reason"] == "SyncFailed" for it in budget["status"].get("conditions", []))
+
+
+def updates_failed_node(line: re.Match[str], ours: State) -> bool:
+    """`100%` leaves out a failed node, so upstream keeps any one of the old pods."""
+    failed = {key.removeprefix("Node ") for key, [found, *_] in ours.items() if key.startswith("Node ") and not is_ready(found)}
+    is_deleted = any("deletionTimestamp" in pod["metadata"] and pod["spec"].get("nodeName") in failed for pod in ours.get(f"Pod {line['name']}-*", []))
+    return is_deleted and any("100%" in it["spec"]["updateStrategy"].get("rollingUpdate", {}).values() for it in ours.get(f"DaemonSet {line['name']}", []))
+
+
 KNOWN = {
     "Nodes have no `node.alpha.kubernetes.io/ttl`.": Difference(r"Node .*\.node\.alpha\.kubernetes\.io/ttl: absent"),
     "A disruption budget that cannot be computed has an `observedGeneration`.": Difference(r"PodDisruptionBudget .*observedGeneration: \d+, upstream absent"),
+    "A disruption budget follows its workload's scale at once.": Difference(
+        r'PodDisruptionBudget (?P<name>\w+)\.status\.conditions\.DisruptionAllowed\.lastTransitionTime: "(?P<step>step \d+)"', was_scaled
+    ),
+    "A disruption budget that cannot be computed keeps its last counts.": Difference(
+        r"PodDisruptionBudget (?P<name>\w+)\.status\.(desiredHealthy|expectedPods): ", cannot_be_computed
+    ),
+    "A failed node does not hold up a DaemonSet's rolling update.": Difference(r"\w+ (?P<name>w\d+)\b", updates_failed_node, is_final=True),
     "An autoscaler words a missing metric differently.": Difference(r"HorizontalPodAutoscaler .*\.ScalingActive\.message: .*unable to compute"),
     "A `NoExecute` taint leaves finished and terminating pods alone.": Difference(
         r"Pod (?P<pod>\S+)\.status\.conditions\.DisruptionTarget"

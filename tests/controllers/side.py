@@ -73,8 +73,9 @@ class Side:
         self.objects: dict[str, dict[tuple[str, str], Object]] = defaultdict(dict)
         self.deleted: dict[str, list[Object]] = defaultdict(list)
         self.changes: dict[str, int] = defaultdict(int)
-        for kind in WATCHED:
-            threading.Thread(target=self.watch, args=[kind], daemon=True).start()
+        self.watchers = [threading.Thread(target=self.watch, args=[kind], name=kind, daemon=True) for kind in WATCHED]
+        for watcher in self.watchers:
+            watcher.start()
 
     def spawn(self, log: str, *words: object) -> None:
         self.processes[log] = commands.spawn(log, *words)
@@ -85,6 +86,10 @@ class Side:
                 text = Path(log).read_text()
                 cause = re.search("^(panic|fatal error).*", text, re.MULTILINE | re.DOTALL)
                 raise SystemExit(f"{log} ends with status {process.returncode}:\n{cause[0][:5000] if cause else text[-3000:]}")
+
+        # A kind that is frozen on both sides would always agree.
+        if ended := [watcher.name for watcher in self.watchers if not watcher.is_alive()]:
+            raise SystemExit(f"on {self.name}, the watches of {ended} have failed")
 
     def watch(self, kind: str) -> None:
         version = "0"

@@ -1,7 +1,9 @@
 """Commands that run to their end, and processes that write to a log. Each word is converted with `str`."""
 
 import contextlib
+import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -9,6 +11,14 @@ from typing import Any
 
 class CommandFailed(AssertionError):
     """A command exited with a status other than 0."""
+
+
+def setting(name: str, default: int, least: int = 1) -> int:
+    """A number from the environment, where make puts the variables of its command line."""
+    text = os.environ.get(name) or str(default)
+    if not text.isdecimal() or int(text) < least:
+        sys.exit(f"{name}={text}: expected a whole number of at least {least}")
+    return int(text)
 
 
 def attempt(
