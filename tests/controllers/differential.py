@@ -95,7 +95,7 @@ class Run:
                 self.sides[1].nudge(self.namespace, str(len(self.titles)))
                 is_nudged = True
             if found and silence >= step.timer + (SCHEDULING_PATIENCE if self.is_scheduling() else PATIENCE):
-                unlisted = known.unlisted(found, self.state(self.sides[0]), is_final=True)
+                unlisted = known.unlisted(found, self.with_steps(self.state(self.sides[0])), is_final=True)
                 raise Differs(*unlisted) if unlisted else DiffersAsListed
             time.sleep(0.1)
         raise Differs(f"the objects still change after {SETTLING_LIMIT} s")

@@ -74,6 +74,24 @@ def updates_failed_node(line: re.Match[str], ours: State) -> bool:
     return is_deleted and any("100%" in it["spec"]["updateStrategy"].get("rollingUpdate", {}).values() for it in ours.get(f"DaemonSet {line['name']}", []))
 
 
+def last_step(ours: State) -> str:
+    return str([found[0]["title"] for key, found in ours.items() if key.startswith("step ")][-1])
+
+
+def chose_among_equals(line: re.Match[str], ours: State) -> bool:
+    """If the sides deleted different numbers of pods, the Job's status would differ too."""
+    pods = [found[0] for key, found in ours.items() if key.startswith(f"Pod {line['name']}-")]
+    kept, deleted = ({(pod["status"]["phase"], is_ready(pod)) for pod in pods if ("deletionTimestamp" in pod["metadata"]) == goes} for goes in (False, True))
+    return f"patch Job {line['name']} " in last_step(ours) and "parallelism" in last_step(ours) and bool(kept & deleted)
+
+
+def evicted_fewer(line: re.Match[str], ours: State) -> bool:
+    """Of pods that leave a failed node at once."""
+    pods = (pod for key, found in ours.items() if key.startswith(f"Pod {line['name']}-") for pod in found)
+    is_impatient = any(it.get("tolerationSeconds") == 0 for pod in pods for it in pod["spec"]["tolerations"])
+    return last_step(ours).endswith(" returns") and is_impatient and int(line["ours"]) < int(line["theirs"])
+
+
 KNOWN = {
     "Nodes have no `node.alpha.kubernetes.io/ttl`.": Difference(r"Node .*\.node\.alpha\.kubernetes\.io/ttl: absent"),
     "A disruption budget that cannot be computed has an `observedGeneration`.": Difference(r"PodDisruptionBudget .*observedGeneration: \d+, upstream absent"),
@@ -84,6 +102,12 @@ KNOWN = {
         r"PodDisruptionBudget (?P<name>\w+)\.status\.(desiredHealthy|expectedPods): ", cannot_be_computed
     ),
     "A failed node does not hold up a DaemonSet's rolling update.": Difference(r"\w+ (?P<name>w\d+)\b", updates_failed_node, is_final=True),
+    "An indexed Job whose parallelism is lowered keeps any of its equal pods.": Difference(
+        r"Pod (?P<name>w\d+)-\d+-\*\.metadata\.(deletion|finalizers|generation)", chose_among_equals, is_final=True
+    ),
+    "A node that is ready again loses both of its taints at once.": Difference(
+        r"\w+ (?P<name>w\d+)\S*?(\.status\.terminatingReplicas)?: (?P<ours>\d+)(?(2)| objects), upstream (?P<theirs>\d+)", evicted_fewer, is_final=True
+    ),
     "An autoscaler words a missing metric differently.": Difference(r"HorizontalPodAutoscaler .*\.ScalingActive\.message: .*unable to compute"),
     "A `NoExecute` taint leaves finished and terminating pods alone.": Difference(
         r"Pod (?P<pod>\S+)\.status\.conditions\.DisruptionTarget"
