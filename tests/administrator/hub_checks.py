@@ -69,20 +69,30 @@ def wrong_data(record: Record) -> Iterator[str]:
             earlier.append(claim)
 
 
+def doubled(sample: Sample) -> set[str]:
+    places = defaultdict(set)
+    for it in sample.items:
+        is_single = it.kind == "CronJob" or it.kind == "Pod" and it.value.startswith(("job", "db"))
+        if is_single and it.is_active and it.is_steady:
+            # Of a StatefulSet, it is each ordinal that runs once.
+            places[f"{it.namespace}/{it.value if it.value.startswith('job') else it.name}"].add(it.cluster)
+    return {name for name, clusters in places.items() if len(clusters) > 1}
+
+
+def may_move_duplicate(record: Record, at: float) -> bool:
+    """An adopted namespace is not divided. Its StatefulSet has the same ordinals everywhere, and is replaced before it stops."""
+    is_divided = any(it.status == 0 for it in record.said("place legacy --divide", at - AFTERMATH))
+    return not is_divided and bool(record.said("place legacy .*--move-claims", at))
+
+
 def running_twice(record: Record) -> Iterator[str]:
     """An overlap that begins while a cluster is cut off may last, as a failover's does."""
     before: set[str] = set()
     for sample in record.samples:
-        places = defaultdict(set)
-        for it in sample.items:
-            is_single = it.kind == "CronJob" or it.kind == "Pod" and it.value.startswith(("job", "db"))
-            if is_single and it.is_active and it.is_steady:
-                # Of a StatefulSet, it is each ordinal that runs once.
-                places[f"{it.namespace}/{it.value if it.value.startswith('job') else it.name}"].add(it.cluster)
-
-        doubled = {name for name, clusters in places.items() if len(clusters) > 1}
-        yield from (f"{name} runs in two clusters" for name in doubled - before if not was_cut(record, sample.at))
-        before = doubled
+        now = doubled(sample)
+        moving = {"legacy/db-0"} if may_move_duplicate(record, sample.at) else set()
+        yield from (f"{name} runs in two clusters" for name in now - before - moving if not was_cut(record, sample.at))
+        before = now
 
 
 def exceeded_limits(record: Record) -> Iterator[str]:
@@ -177,6 +187,9 @@ def unconverged(record: Record, sample: Sample, hub: list[str]) -> Iterator[str]
         if deletions and pods and not is_kept:
             yield f"{namespace}/web runs after its namespace was deleted"
 
+    # The overlap of a move or a failover must end. A cluster that leaves keeps its copies.
+    if not record.said("leave", sample.at):
+        yield from (f"{name} still runs in two clusters" for name in doubled(sample))
     yield from (f"{cluster} has not joined again" for cluster in CLUSTERS if f"Cluster//{cluster}" not in hub)
 
 

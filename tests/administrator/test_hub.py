@@ -67,6 +67,13 @@ class Checks(unittest.TestCase):
         self.assertEqual(broken([both], "cut eu", "healed"), ["once"])
         self.assertEqual(broken([[replace(both[0], is_steady=False), both[1]]]), [])
 
+    def test_an_adopted_database_overlaps_only_for_a_move(self) -> None:
+        both = [Item(cluster, "legacy", "Pod", "db-0", cluster, "db") for cluster in draw.CLUSTERS]
+        self.assertEqual(broken([both]), ["once"])
+        self.assertEqual(broken([both], "quorate federation place legacy --move-claims"), [])
+        self.assertEqual(broken([both], "quorate federation place legacy --divide --move-claims"), ["once"])
+        self.assertEqual(list(checks.unconverged(Record([], []), Sample(0, both), ["Cluster//eu", "Cluster//us"])), ["legacy/db-0 still runs in two clusters"])
+
     def test_limits_hold(self) -> None:
         pods = [pod("eu", "web", str(number)) for number in range(draw.QUOTA + 1)]
         self.assertEqual(broken([pods], PLACE), ["limits"])
