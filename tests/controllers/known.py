@@ -82,6 +82,8 @@ def chose_among_equals(line: re.Match[str], ours: State) -> bool:
     """If the sides deleted different numbers of pods, the Job's status would differ too."""
     pods = [found[0] for key, found in ours.items() if key.startswith(f"Pod {line['name']}-")]
     kept, deleted = ({(pod["status"]["phase"], is_ready(pod)) for pod in pods if ("deletionTimestamp" in pod["metadata"]) == goes} for goes in (False, True))
+    # A pod without a node is gone at once.
+    deleted |= {("Pending", False) for key in ours if key.startswith(f"deleted Pod {line['name']}-")}
     return f"patch Job {line['name']} " in last_step(ours) and "parallelism" in last_step(ours) and bool(kept & deleted)
 
 
@@ -103,7 +105,7 @@ KNOWN = {
     ),
     "A failed node does not hold up a DaemonSet's rolling update.": Difference(r"\w+ (?P<name>w\d+)\b", updates_failed_node, is_final=True),
     "An indexed Job whose parallelism is lowered keeps any of its equal pods.": Difference(
-        r"Pod (?P<name>w\d+)-\d+-\*\.metadata\.(deletion|finalizers|generation)", chose_among_equals, is_final=True
+        r"(deleted )?Pod (?P<name>w\d+)-\d+-\*(: |\.metadata\.(deletion|finalizers|generation))", chose_among_equals, is_final=True
     ),
     "A node that is ready again loses both of its taints at once.": Difference(
         r"\w+ (?P<name>w\d+)\S*?(\.status\.terminatingReplicas)?: (?P<ours>\d+)(?(2)| objects), upstream (?P<theirs>\d+)", evicted_fewer, is_final=True

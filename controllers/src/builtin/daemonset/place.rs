@@ -33,7 +33,7 @@ pub(super) fn steps(observed: &Observed, seats: &[Seat], hash: &str, now: Timest
     let mut create: Vec<String> = Vec::new();
     let mut delete: BTreeSet<String> = BTreeSet::new();
     let mut notes = Vec::new();
-    let surge = roll::bounds(set, seats).surge > 0;
+    let surge = roll::bounds(set, seats).allows_surge;
     for seat in seats {
         let living: Vec<&Arc<Pod>> = seat.pods.iter().filter(|pod| !pod.is_deleting()).collect();
         let (ended, mut running): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =

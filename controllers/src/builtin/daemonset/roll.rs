@@ -9,8 +9,10 @@ use crate::objects::{DaemonSet, Pod, Projected};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bounds {
-    pub(super) surge: usize,
+    surge: usize,
     unavailable: usize,
+    /// An old and a new pod may share a node, even while a percentage of no nodes comes to 0.
+    pub(super) allows_surge: bool,
 }
 
 #[derive(Debug, Default)]
@@ -19,19 +21,21 @@ pub(super) struct Steps {
     pub(super) delete: Vec<String>,
 }
 
-/// Both round up; if neither allows anything, one pod may be missing.
+/// Both round up. If neither allows anything, one pod may be missing, unless no node could replace it.
 pub(super) fn bounds(set: &DaemonSet, seats: &[Seat]) -> Bounds {
     if set.spec.update_strategy.kind == "OnDelete" {
         return Bounds::default();
     }
     let wanted = i32::try_from(seats.iter().filter(|seat| seat.wanted).count()).unwrap_or(i32::MAX);
     let rolling = &set.spec.update_strategy.rolling_update;
-    let scaled = |value: &Option<quorate_api::int_or_string::IntOrString>| {
-        let scaled = value.as_ref().and_then(|value| value.scaled(wanted, true).ok());
+    let scaled = |value: &Option<quorate_api::int_or_string::IntOrString>, nodes| {
+        let scaled = value.as_ref().and_then(|value| value.scaled(nodes, true).ok());
         scaled.and_then(|scaled| usize::try_from(scaled).ok()).unwrap_or(0)
     };
-    let (surge, unavailable) = (scaled(&rolling.max_surge), scaled(&rolling.max_unavailable));
-    Bounds { surge, unavailable: if surge == 0 { unavailable.max(1) } else { unavailable } }
+
+    let surge = scaled(&rolling.max_surge, wanted);
+    let unavailable = scaled(&rolling.max_unavailable, wanted).max(usize::from(surge == 0 && wanted > 0));
+    Bounds { surge, unavailable, allows_surge: scaled(&rolling.max_surge, 1) > 0 }
 }
 
 pub(super) fn steps(set: &DaemonSet, seats: &[Seat], hash: &str, now: Timestamp) -> Steps {

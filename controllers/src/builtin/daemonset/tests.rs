@@ -269,6 +269,29 @@ fn a_roll_ends_the_old_pod_of_a_node_that_takes_no_new_one() {
 }
 
 #[test]
+fn a_roll_by_percentages_deletes_no_pod_while_no_node_takes_a_new_one() {
+    for (bounds, pods) in [(json!({"maxSurge": "100%", "maxUnavailable": 0}), 2), (json!({"maxUnavailable": "50%"}), 1)]
+    {
+        let mut scene = Scene::new(&json!({"type": "RollingUpdate", "rollingUpdate": bounds}), 1);
+        scene.settle();
+        scene.change(&image("1"));
+        if pods == 2 {
+            // Its revision first, and then the new pod beside the old one.
+            scene.pass();
+            scene.pass();
+        }
+
+        let place = Place { address: Address::new("", "nodes", "", "n0"), subresource: String::new() };
+        let taint = json!({"spec": {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}]}});
+        scene.0.patch(&place, PatchKind::Merge, &taint).unwrap();
+        for _ in 0..3 {
+            scene.pass();
+        }
+        assert_eq!(scene.0.read::<Pod>("pods").iter().filter(|pod| !pod.is_deleting()).count(), pods, "{bounds}");
+    }
+}
+
+#[test]
 fn a_node_that_takes_no_new_pod_does_not_hold_up_a_roll() {
     let mut scene = Scene::new(&rolling(0, 1), 3);
     scene.settle();
