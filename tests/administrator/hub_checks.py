@@ -162,8 +162,11 @@ def false_successes(record: Record) -> Iterator[str]:
                 yield f"leave {cluster} succeeded, but the Cluster is there"
             case [("join", cluster)] if f"Cluster//{cluster}" not in command.hub:
                 yield f"join {cluster} succeeded, but there is no Cluster"
-            case [("adopt", _)] if not {"Deployment/legacy/web", "Placement/legacy/legacy"} <= set(command.hub):
-                yield "adopt succeeded, but the hub lacks the application"
+            case [("adopt", _)]:
+                # The deletion of the namespace, after an earlier adoption, has deleted the Deployment in its cluster.
+                is_gone = record.said("delete namespace legacy", command.began) and not any(it.is_ready for it in command.after.of("Pod", "legacy", "web"))
+                if "Placement/legacy/legacy" not in command.hub or "Deployment/legacy/web" not in command.hub and not is_gone:
+                    yield "adopt succeeded, but the hub lacks the application"
 
 
 def usage_errors(record: Record) -> Iterator[str]:
