@@ -90,8 +90,9 @@ impl Planner {
         let stays = |name: &str| self.inputs.peers.get(name).is_some_and(|peer| !peer.member.cluster.is_leaving());
         let is_stranded = |template: &Arc<Template>| {
             let Some(unit) = self.inputs.claimants(template).first().copied() else { return false };
-            let shares = unit.decision.as_ref().map_or_default(|record| shares::of(template, record, &unit.behaviour));
-            shares.iter().any(|(name, _)| *name == cluster) && !shares.iter().any(|(name, _)| stays(name))
+            // Beside a cluster that stays, only a pin keeps a template here, and that outlasts the leave.
+            let record = unit.decision.as_ref().filter(|record| !record.clusters.iter().any(|it| stays(&it.name)));
+            record.is_some_and(|it| shares::of(template, it, &unit.behaviour).iter().any(|(name, _)| *name == cluster))
         };
 
         let mut found = Vec::new();
