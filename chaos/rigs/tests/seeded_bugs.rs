@@ -89,9 +89,14 @@ fn a_stalled_leader_that_stays_fails_the_liveness_check() {
     caught("StalledLeaderStays", |run| run.text.contains("\nrecovery: liveness: ")).unwrap();
 }
 
+/// This switch skips the store's own confirmation of a read, and so shows whether openraft's suffices (decision 0077).
 #[test]
-fn late_answers_expose_a_read_that_is_confirmed_early() {
-    caught("EarlyConfirmation", |run| run.broken.contains("linearizable")).unwrap();
+fn late_answers_confirm_no_read_in_openraft() {
+    let runs: Vec<Said> = (4..SEEDS).step_by(5).map(|seed| run(seed, Some("EarlyConfirmation"))).collect();
+    assert!(runs.iter().any(|run| run.fired > 0 && run.text.contains("LateAnswers 1")));
+    for run in runs {
+        assert!(run.text.contains("violations: 0"), "{}", run.text);
+    }
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
