@@ -20,6 +20,7 @@ from types import ModuleType
 
 import cluster_draw
 import hub_draw
+import outcomes
 from harness.commands import setting
 
 Steps = list[str]
@@ -85,9 +86,9 @@ def judge(subject: ModuleType, player: list[str], folder: Path, seed: int) -> bo
     return False
 
 
-def summary(outcomes: list[str]) -> tuple[str, list[str]]:
+def summary(lines: list[str]) -> tuple[str, list[str]]:
     """Of lines `STATUS COMMAND`: how often each command has succeeded, and those that never did."""
-    pairs = [line.split(" ", 1) for line in outcomes]
+    pairs = [line.split(" ", 1) for line in lines]
     attempts = Counter(command for _, command in pairs)
     successes = Counter(command for status, command in pairs if status == "0")
 
@@ -98,9 +99,9 @@ def summary(outcomes: list[str]) -> tuple[str, list[str]]:
 def main(subject: ModuleType, folder: Path, player: list[str]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     seeds = range(FIRST, FIRST + SEEDS)
-    outcomes = folder / f"outcomes-{FIRST}.txt"
-    outcomes.write_text("")
-    os.environ["ADMINISTRATOR_OUTCOMES"] = str(outcomes)
+    reported = folder / f"outcomes-{FIRST}.txt"
+    reported.write_text("")
+    os.environ[outcomes.VARIABLE] = str(reported)
     print(f"seeds {seeds[0]} to {seeds[-1]}; each takes a few minutes", flush=True)
 
     with ThreadPoolExecutor(JOBS) as pool:
@@ -110,8 +111,8 @@ def main(subject: ModuleType, folder: Path, player: list[str]) -> None:
             interrupted.set()
             sys.exit("interrupted; the running scripts are cleaning up")
 
-    text, failing = summary(outcomes.read_text().splitlines())
-    print(f"commands that succeeded: {text}\nseeds {seeds[0]} to {seeds[-1]}: {len(seeds) - passed} with a violation")
+    text, failing = summary(reported.read_text().splitlines())
+    print(f"commands that succeeded: {text or 'none'}\nseeds {seeds[0]} to {seeds[-1]}: {len(seeds) - passed} with a violation")
     sys.exit(f"never succeeded: {', '.join(failing)}" if failing else passed < len(seeds))
 
 

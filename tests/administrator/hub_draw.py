@@ -9,6 +9,8 @@ import shlex
 from collections.abc import Callable
 from typing import Any
 
+import outcomes
+
 CLUSTERS = ["eu", "us"]
 #: `shop` is created on the hub. `legacy` runs in eu until it is adopted.
 NAMESPACES = ["shop", "legacy"]
@@ -112,7 +114,9 @@ def epilogue(drawn: list[str]) -> str:
         lines.append(do(f"kubectl -n {namespace} delete deployment/privileged"))
         lines.append(do(f"kubectl -n {namespace} scale deployment/web --replicas={FINAL_REPLICAS}"))
         lines.append(do(f"kubectl -n {namespace} set image deployment/web main={FINAL_IMAGE}"))
-    return "\n".join([*lines, "$ witness verdict", ""])
+
+    # The lab passes no variables on to a script.
+    return "\n".join([*lines, f"$ {outcomes.VARIABLE}={shlex.quote(outcomes.file_name())} witness verdict", ""])
 
 
 def join(cluster: str) -> str:

@@ -2,8 +2,13 @@
 
 import os
 
+VARIABLE = "ADMINISTRATOR_OUTCOMES"
+
+
+def file_name() -> str:
+    return os.environ.get(VARIABLE, os.devnull)
+
 
 def report(command: str, status: int) -> None:
-    """A script that is repeated by hand reports to no file."""
-    with open(os.environ.get("ADMINISTRATOR_OUTCOMES", os.devnull), "a") as file:
+    with open(file_name(), "a") as file:
         print(status, command, file=file)
