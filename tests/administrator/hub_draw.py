@@ -192,7 +192,13 @@ class Administrator:
     def roll_out(self, namespace: str) -> str:
         stages = [{"name": cluster, "clusters": {"names": [cluster]}} for cluster in CLUSTERS]
         staged = json.dumps({"spec": {"rollout": {"stages": stages, "deadline": "6s"}}})
-        return self.pick([do(f"kubectl -n {namespace} patch placement {namespace} --type=merge -p '{staged}'")] * 2 + [self.federation(f"rollout undo -n {namespace}")])
+        stage = do(f"kubectl -n {namespace} patch placement {namespace} --type=merge -p '{staged}'")
+        update = do(f"kubectl -n {namespace} set image deployment/web main=web:staged-{self.number()}")
+        undo = self.federation(f"rollout undo -n {namespace}")
+
+        # Without an earlier complete revision, an undo is only refused.
+        wait = do(f"quorate federation rollout status -n {namespace} {WAIT}")
+        return self.pick([stage, undo, "\n$ sleep 3\n".join([stage, wait, update, wait, undo])])
 
     def member_team(self, namespace: str) -> str:
         """What the people of us do there without the hub."""
