@@ -1,39 +1,30 @@
-"""An ordinary day: kubectl installs, updates, reads, drains and deletes many small applications on simulated nodes.
+"""An ordinary day: kubectl, helm and client-go install, update, read, drain and delete many small applications on simulated nodes.
 
 It prints the control plane's CPU in each phase, and the requests that replace one pod. See --help.
 """
 
 import argparse
-import json
-import os
+import itertools
 import re
-import socket
 import statistics
-import subprocess
 import sys
-import tempfile
-import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import day_objects
+from control_plane import ControlPlane, until, until_started
 from day_objects import APPLICATIONS, REPLICAS, Object
 from harness import commands
-from harness.waiting import Waiter
 
-ROOT = Path(__file__).resolve().parent.parent
-CIDR = "--cluster-cidr=10.128.0.0/9"
-UNTHROTTLED = "--kube-api-qps=100000 --kube-api-burst=100000"
 IDLE_SECONDS = 20
 #: A phase has ended when the API has had no request of it for this long.
 QUIET_SECONDS = 1.5
-
-until = Waiter(1200, pause=0.05)
-until_started = Waiter(180, pause=0.3, tolerate=(OSError, AssertionError))
+#: After churn. It is longer than the store keeps old revisions.
+REST_MINUTES = 12
 
 
 @dataclass
@@ -45,40 +36,13 @@ class Result:
     requests: dict[str, float] = field(default_factory=dict)
 
 
-@contextmanager
-def process(log: Path, *words: object, variables: dict[str, str] | None = None) -> Iterator[int]:
-    with commands.spawn(log, *words, env=os.environ | (variables or {})) as started:
-        try:
-            yield started.pid
-        finally:
-            started.terminate()
-
-
-def start_ours(stack: ExitStack, home: Path, quorate: Path) -> list[int]:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    flags = [f"--listen=127.0.0.1:{port}", f"--data-dir={home / 'data'}", f"--kubeconfig={home / 'kubeconfig'}", CIDR]
-    return [stack.enter_context(process(home / "server.log", quorate, "up", "--runtime=none", "--log-level=warn", *flags))]
-
-
-def start_upstream(stack: ExitStack, home: Path, peers: Path) -> list[int]:
-    variables = {"PEERS_BIN": str(peers), "SCHEDULER_FLAGS": UNTHROTTLED, "CONTROLLER_FLAGS": f"{UNTHROTTLED} --allocate-node-cidrs {CIDR}"}
-    stack.enter_context(process(home / "server.log", ROOT / "tests/peers/serve", home, variables=variables))
-    return [int(pid) for pid in until_started("upstream's processes", (home / "pids").read_text).split()]
-
-
 class Day:
-    def __init__(self, stack: ExitStack, home: Path, pids: list[int], options: argparse.Namespace) -> None:
-        self.stack = stack
-        self.pids = pids
-        self.namespaces = [f"team-{number}" for number in range(options.namespaces)]
-        self.client = [commands.run(ROOT / "tests/tool", "kubectl").strip(), f"--kubeconfig={home / 'kubeconfig'}", f"--cache-dir={home / 'cache'}"]
+    def __init__(self, plane: ControlPlane, namespaces: int) -> None:
+        self.plane = plane
+        self.kubectl = plane.kubectl
+        self.apply = plane.apply
+        self.namespaces = [f"team-{number}" for number in range(namespaces)]
         self.result = Result()
-
-        until_started("the API", lambda: self.kubectl("get", "serviceaccount/default"))
-        flags = [f"--simulated-nodes={options.nodes}", "--name=sim", "--zone=a,b,c", f"--kubeconfig={home / 'kubeconfig'}"]
-        stack.enter_context(process(home / "nodes.log", options.quorate, "node", "--log-level=error", *flags))
-        until_started("the nodes", lambda: self.kubectl("get", "nodes", "--no-headers").count(" Ready ") == options.nodes)
 
         counts = ["observedGeneration", "updatedReplicas", "availableReplicas", "replicas", "terminatingReplicas"]
         self.deployments = self.watch("deployments", " ".join(f"{{.status.{count}}}" for count in counts))
@@ -86,24 +50,8 @@ class Day:
         self.jobs = self.watch("jobs", "{.status.succeeded}")
         self.phases = self.watch("namespaces", "{.status.phase}")
 
-    def kubectl(self, *words: str, stdin: str | None = None) -> str:
-        return commands.run(*self.client, *words, stdin=stdin)
-
     def watch(self, resource: str, fields: str) -> dict[str, str]:
-        """The fields of each object, kept current. Polling would add to the server's CPU."""
-        states: dict[str, str] = {}
-        template = "{.type} {.object.metadata.namespace}/{.object.metadata.name} " + fields.replace("{.", "{.object.") + '{"\\n"}'
-        words = ["get", resource, "-A", "-l=bench=day", "--watch", "--output-watch-events", f"-o=jsonpath={template}"]
-        watcher = self.stack.enter_context(subprocess.Popen([*self.client, *words], stdout=subprocess.PIPE, text=True))
-        self.stack.callback(watcher.terminate)
-
-        def follow() -> None:
-            for line in watcher.stdout or []:
-                change, name, state = line.rstrip("\n").split(" ", 2)
-                states[name] = "deleted" if change == "DELETED" else state
-
-        threading.Thread(target=follow, daemon=True).start()
-        return states
+        return self.plane.stack.enter_context(self.plane.watch(resource, fields, "-l=bench=day"))
 
     def expect(self, states: dict[str, str], state: str, in_each_namespace: int = 1) -> None:
         until(f"the state {state!r}", lambda: list(states.values()).count(state) == in_each_namespace * len(self.namespaces))
@@ -111,15 +59,8 @@ class Day:
     def expect_release(self, release: int) -> None:
         self.expect(self.deployments, f"{release} {REPLICAS} {REPLICAS} {REPLICAS} 0", len(APPLICATIONS))
 
-    def apply(self, objects: Iterable[Object]) -> None:
-        self.kubectl("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": list(objects)}))
-
     def apply_everywhere(self, objects: list[Object]) -> None:
         self.apply(own | {"metadata": own["metadata"] | {"namespace": name}} for name in self.namespaces for own in objects)
-
-    def cpu_seconds(self) -> float:
-        stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in self.pids)
-        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
 
     def requests(self) -> Counter[str]:
         """Those for resources so far. Watches and heartbeats are left out: time causes them, not work."""
@@ -144,14 +85,14 @@ class Day:
     def measure(self, name: str, phase: Callable[[], None]) -> Counter[str]:
         """Returns the requests of the phase. These and its CPU include what follows after the user has seen its end."""
         before = self.settled_requests()
-        cpu = self.cpu_seconds()
+        cpu = self.plane.cpu_seconds()
         began = time.monotonic()
         phase()
         self.result.wall[name] = time.monotonic() - began
 
         # Each reading of the metrics costs CPU.
         time.sleep(QUIET_SECONDS)
-        self.result.cpu[name] = self.cpu_seconds() - cpu
+        self.result.cpu[name] = self.plane.cpu_seconds() - cpu
         return self.settled_requests() - before
 
     def install(self) -> None:
@@ -170,6 +111,14 @@ class Day:
         self.apply([day_objects.definition()])
         until_started("the new kind", lambda: "ranges" in self.kubectl("api-resources", "--api-group=example.com"))
         self.apply_everywhere(day_objects.custom_resources())
+
+    def release_charts(self) -> None:
+        chart = self.plane.chart(day_objects.chart())
+        for release, name in itertools.product([1, 2], self.namespaces[::10]):
+            self.plane.helm("upgrade", "--install", "shop", chart, f"--namespace={name}", f"--set=release={release}", "--wait")
+
+    def start_informers(self) -> None:
+        self.plane.client_go("informers")
 
     def read(self) -> None:
         self.kubectl("get", "all", "-A", "-o=wide")
@@ -195,18 +144,52 @@ class Day:
 
         if is_whole:
             self.measure("custom resources with a CEL rule", self.add_custom_resources)
+            self.measure("helm installs and upgrades a chart in each tenth namespace", self.release_charts)
             self.measure("get and describe", self.read)
+            self.measure("client-go fills informers of every kind", self.start_informers)
             self.measure("drain four nodes", self.drain)
             self.measure(f"{IDLE_SECONDS} s idle", lambda: time.sleep(IDLE_SECONDS))
             self.measure("delete the namespaces", self.delete)
         return self.result
 
 
-def run(options: argparse.Namespace, is_upstream: bool) -> Result:
+def start(stack: ExitStack, options: argparse.Namespace, peers: Path | None) -> Day:
+    plane = ControlPlane(stack, options.quorate, peers)
+    plane.add_nodes(options.nodes)
+    return Day(plane, options.namespaces)
+
+
+def run(options: argparse.Namespace, peers: Path | None) -> Result:
     with ExitStack() as stack:
-        home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-day-")))
-        pids = start_upstream(stack, home, options.peers) if is_upstream else start_ours(stack, home, options.quorate)
-        return Day(stack, home, pids, options).run(is_whole=options.budget is None)
+        return start(stack, options, peers).run(is_whole=options.budget is None)
+
+
+def churn(day: Day, minutes: float) -> None:
+    """Namespaces of ever new names come, are updated and go. Prints whether the member's memory and disk come back."""
+
+    def report(when: str) -> None:
+        sizes = (line.split("\t") for line in commands.attempt("du", "-sm", *(day.plane.home / "data").glob("*/")).stdout.splitlines())
+        folders = ", ".join(f"{Path(folder).name} {size}" for size, folder in sorted(sizes, key=lambda it: it[1]))
+        print(f"| {when} | {day.plane.megabytes():.0f} | {folders} |", flush=True)
+
+    print("| when | heap, MB | folders of the data directory, MB |\n|---|--:|---|")
+    report("at the start")
+    began = time.monotonic()
+    for number in itertools.count(1):
+        day.namespaces = [f"round-{number}-{own}" for own in range(len(day.namespaces))]
+        day.phases.clear()
+        day.install()
+        day.update()
+        day.delete()
+
+        elapsed = (time.monotonic() - began) / 60
+        if elapsed >= minutes or number.bit_count() == 1:
+            report(f"after round {number}, at minute {elapsed:.0f}")
+        if elapsed >= minutes:
+            break
+
+    time.sleep(REST_MINUTES * 60)
+    report(f"after {REST_MINUTES} idle minutes")
 
 
 def medians(runs: list[dict[str, float]]) -> dict[str, float]:
@@ -237,14 +220,20 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=60)
     parser.add_argument("--rounds", type=int, default=1, help="the sides take turns, and the tables show medians")
     parser.add_argument("--budget", type=float, help="stop after the update, and fail if a pod took more requests than this")
+    parser.add_argument("--churn", type=float, metavar="MINUTES", help="instead, install, update and delete for this long, and print memory and disk")
     options = parser.parse_args()
+
+    if options.churn:
+        with ExitStack() as stack:
+            churn(start(stack, options, None), options.churn)
+        return
 
     ours: list[Result] = []
     upstream: list[Result] = []
     for _ in range(options.rounds):
-        ours.append(run(options, is_upstream=False))
+        ours.append(run(options, None))
         if options.peers:
-            upstream.append(run(options, is_upstream=True))
+            upstream.append(run(options, options.peers))
 
     print_table("seconds of the control plane's CPU", [it.cpu for it in ours], [it.cpu for it in upstream])
     print_table("seconds until the user sees the end", [it.wall for it in ours], [it.wall for it in upstream])

@@ -14,7 +14,7 @@ def new(version: str, kind: str, name: str, **fields: Any) -> Object:
     return {"apiVersion": version, "kind": kind, "metadata": {"name": name, "labels": LABELS}, **fields}
 
 
-def template(name: str, release: int, **spec: Any) -> Object:
+def template(name: str, release: object, **spec: Any) -> Object:
     container = {
         "name": "main",
         "image": f"example.com/{name}:{release}",
@@ -25,7 +25,7 @@ def template(name: str, release: int, **spec: Any) -> Object:
     return {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container], **spec}}
 
 
-def workload(kind: str, name: str, release: int, **spec: Any) -> Object:
+def workload(kind: str, name: str, release: object, **spec: Any) -> Object:
     return new("apps/v1", kind, name, spec={"selector": {"matchLabels": {"app": name}}, "template": template(name, release), **spec})
 
 
@@ -59,6 +59,12 @@ def workloads() -> list[Object]:
         workload("StatefulSet", "cache", 1, replicas=2, serviceName="cache"),
         new("batch/v1", "Job", "migration", spec={"template": job}),
     ]
+
+
+def chart() -> list[Object]:
+    """Without the label of the day, whose objects are counted."""
+    objects = [workload("Deployment", "shop", "{{ .Values.release }}", replicas=2), service("shop"), new("v1", "ServiceAccount", "shop")]
+    return [own | {"metadata": {"name": "shop"}} for own in objects]
 
 
 def definition() -> Object:

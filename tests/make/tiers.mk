@@ -232,8 +232,15 @@ bench-backup: root tools
 	tests/backup/run $(BUILT)/quorate local_figure
 
 bench-day: root build
-	built=$$(tests/peers/build kube-apiserver etcd kube-controller-manager kube-scheduler) && \
+	built=$$(tests/peers/build kube-apiserver etcd kube-controller-manager kube-scheduler client-go) && \
 	  python3 -B bench/day.py $(BUILT)/quorate --peers "$$built" --namespaces $(or $(NAMESPACES),150) --rounds $(or $(ROUNDS),3)
+
+bench-growth: root build
+	built=$$(tests/peers/build kube-apiserver etcd kube-controller-manager kube-scheduler client-go) && \
+	  python3 -B bench/growth.py --peers "$$built" $(BUILT)/quorate $(ROWS)
+
+bench-churn: root build
+	python3 -B bench/day.py $(BUILT)/quorate --namespaces 20 --nodes 10 --churn $(or $(MINUTES),60)
 
 bench-jobs: root tools
 	bench/jobs

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"maps"
 	"net/http"
@@ -20,11 +21,14 @@ const pollInterval = 50 * time.Millisecond
 
 var commands = map[string]func(ctx context.Context, config *rest.Config, namespace string){
 	"typed": typed, "dynamic": untyped, "informers": informAboutAll, "failover": failover,
+	"creates": createPods, "gets": getPods, "watchers": feedWatchers,
 }
 
 func main() {
-	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: client-go typed|dynamic|informers|failover [CONTENT-TYPE]")
+	flag.Parse()
+	command := commands[flag.Arg(0)]
+	if command == nil {
+		fmt.Fprintln(os.Stderr, "usage: client-go [-count N] typed|dynamic|informers|failover|creates|gets|watchers [CONTENT-TYPE]")
 		os.Exit(2)
 	}
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(clientcmd.NewDefaultClientConfigLoadingRules(), nil)
@@ -33,10 +37,8 @@ func main() {
 	config := must(loader.ClientConfig())
 	config.QPS = -1
 	config.WarningHandler = rest.NoWarnings{}
-	if len(os.Args) > 2 {
-		config.ContentType = os.Args[2]
-	}
-	commands[os.Args[1]](context.Background(), config, namespace)
+	config.ContentType = flag.Arg(1)
+	command(context.Background(), config, namespace)
 }
 
 func check(err error) {
