@@ -198,7 +198,8 @@ class Administrator:
 
         # Without an earlier complete revision, an undo is only refused.
         wait = do(f"quorate federation rollout status -n {namespace} {WAIT}")
-        return self.pick([stage, undo, "\n$ sleep 3\n".join([stage, wait, update, wait, undo])])
+        whole = [stage, wait, update, wait, undo]
+        return self.pick([stage, undo, "\n$ sleep 3\n".join(whole)])
 
     def member_team(self, namespace: str) -> str:
         """What the people of us do there without the hub."""
