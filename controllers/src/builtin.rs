@@ -98,7 +98,7 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(nodelifecycle::NodeLifecycle::new(settings.node_grace, settings.zone_failover, env.clone())),
         Box::new(tainteviction::TaintEviction::new(settings.zone_failover)),
         Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
-        Box::new(volumes::binder::controller()),
+        Box::new(volumes::binder::Binder::default()),
         Box::new(volumes::lifecycle::controller()),
         Box::new(volumes::ephemeral::controller()),
         Box::new(volumes::unused::controller()),

@@ -22,13 +22,16 @@ use crate::objects::{
     Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret, reference,
 };
 
+mod labels;
 mod links;
 mod store;
 #[cfg(test)]
 mod tests;
 mod watch;
 
-pub(crate) use links::Link;
+use labels::required_by_json;
+pub(crate) use labels::{required_by, required_by_map};
+pub(crate) use links::{Link, volume_named_by};
 use store::Listed;
 pub(crate) use store::{Delta, Effect, Store, parse_revision};
 use watch::{Watches, is_watched};
@@ -205,21 +208,23 @@ macro_rules! cached {
 
 cached! {
     Namespace => namespaces,
-    Node => nodes,
+    Node => nodes { indexed_by_links(links::of_node) },
     Lease => leases in NODE_LEASES { indexed_by_owner(false) },
     Pod => pods {
         indexed_by_node(|pod| &pod.spec.node_name), indexed_by_labels(true), indexed_by_links(links::of_pod), sharing(Pod::share)
     },
-    ReplicaSet => replica_sets,
-    ReplicationController => replication_controllers,
-    Deployment => deployments,
+    ReplicaSet => replica_sets { indexed_by_selector(|own| required_by_json(&own.spec.selector)) },
+    ReplicationController => replication_controllers { indexed_by_selector(|own| required_by_map(&own.spec.selector)) },
+    Deployment => deployments { indexed_by_selector(|own| required_by_json(&own.spec.selector)) },
     ControllerRevision => revisions,
-    DaemonSet => daemon_sets,
-    StatefulSet => stateful_sets,
+    DaemonSet => daemon_sets { indexed_by_selector(|own| required_by_json(&own.spec.selector)) },
+    StatefulSet => stateful_sets { indexed_by_selector(|own| required_by_json(&own.spec.selector)) },
     PersistentVolumeClaim => claims { indexed_by_links(links::of_claim) },
     PersistentVolume => volumes { indexed_by_node(links::node_of_volume), indexed_by_links(links::of_volume) },
     VolumeAttributesClass => attributes_classes,
-    Service => services,
+    Service => services {
+        indexed_by_selector(|own| required_by_map(&own.spec.selector)), indexed_by_links(links::of_service)
+    },
     Endpoints => endpoints,
     EndpointSlice => endpoint_slices { indexed_by_links(links::of_slice) },
     ServiceCidr => service_cidrs,
@@ -230,8 +235,8 @@ cached! {
     Secret => secrets in TOKENS,
     TokenSecret => token_secrets,
     ClusterRole => cluster_roles,
-    PodDisruptionBudget => budgets,
-    Job => jobs,
+    PodDisruptionBudget => budgets { indexed_by_selector(|own| required_by(&own.spec.selector)) },
+    Job => jobs { indexed_by_selector(|own| required_by_json(&own.spec.selector)) },
     CronJob => cron_jobs,
     HorizontalPodAutoscaler => autoscalers,
     StorageClass => storage_classes,

@@ -21,7 +21,7 @@ use self::proposal::{Proposal, Workload};
 use self::source::Source;
 use super::scale::Scale;
 use crate::control_loop::{Controller, Pass, PassError};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, required_by};
 use crate::kind::Kind;
 use crate::objects::autoscaling::HorizontalPodAutoscaler;
 use crate::objects::{Pod, Projected};
@@ -139,7 +139,8 @@ impl Autoscaler {
             Some(clusters) => Some(Members::read(clusters, &self.source, hpa.namespace(), &scale.selector).await?),
             None => None,
         };
-        let cached = || pass.cache.pods.labelled(hpa.namespace(), |labels| selector.matches(labels));
+        let cached =
+            || pass.cache.pods.labelled(hpa.namespace(), &required_by(&selector), |labels| selector.matches(labels));
         let pods = members.as_ref().map_or_else(cached, Members::pods);
         if let Some(other) = self.rival(hpa, &pods) {
             let message =

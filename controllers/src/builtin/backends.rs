@@ -6,16 +6,21 @@ use std::sync::Arc;
 use quorate_api::int_or_string::IntOrString;
 use quorate_api::name::ObjectKey;
 
-use crate::informer::{Cache, Delta};
+use crate::informer::{Cache, Delta, required_by_map};
 use crate::objects::{EndpointPort, Pod, Projected, Service, ServicePort, TargetRef};
 
 pub(super) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 
 /// The services that select the pod, now or before the change.
 pub(super) fn services_of_pod(cache: &Cache, delta: &Delta<Pod>) -> Vec<ObjectKey> {
-    let (Some(namespace), false) = (delta.key.namespace.as_deref(), is_irrelevant(delta)) else { return Vec::new() };
-    let selects = |service: &Service| delta.states().any(|pod| selects(service, pod));
-    cache.services.select(namespace, selects).iter().map(|service| service.key()).collect()
+    if is_irrelevant(delta) {
+        return Vec::new();
+    }
+    delta.labelled_states().flat_map(|pod| services_of(cache, pod)).collect()
+}
+
+pub(super) fn services_of(cache: &Cache, pod: &Pod) -> Vec<ObjectKey> {
+    cache.services.selecting(pod, |service| matches(service, pod.labels()))
 }
 
 /// Most changes of a pod (container states, probes that repeat) do not concern its services.
@@ -29,13 +34,14 @@ fn is_irrelevant(delta: &Delta<Pod>) -> bool {
         && old.addresses() == new.addresses()
 }
 
-pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
-    matches(service, pod.labels())
-}
-
 /// The pods that the service selects, by name.
 pub(super) fn pods_of(cache: &Cache, service: &Service) -> Vec<Arc<Pod>> {
-    cache.pods.labelled(service.namespace(), |labels| matches(service, labels))
+    if service.spec.selector.is_empty() {
+        return Vec::new();
+    }
+    cache
+        .pods
+        .labelled(service.namespace(), &required_by_map(&service.spec.selector), |labels| matches(service, labels))
 }
 
 fn matches(service: &Service, labels: &BTreeMap<String, String>) -> bool {

@@ -18,7 +18,7 @@ use crate::control_loop::{Controller, Pass, PassError};
 use crate::failures::Failures;
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
-use crate::objects::{ControllerRevision, DaemonSet, DaemonSetStatus, Node, Pod, Projected};
+use crate::objects::{ControllerRevision, DaemonSet, DaemonSetStatus, Node, Pod, Projected, Toleration};
 use crate::plan::{Action, Event, Plan, Target};
 
 mod place;
@@ -104,11 +104,16 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
             if judged(&delta.old) == judged(&delta.new) {
                 return Vec::new();
             }
-            cache.daemon_sets.all().iter().map(|set| set.key()).collect()
+
+            let is_reseated = |set: &&Arc<DaemonSet>| {
+                let tolerations = place::tolerations(&set.spec.template);
+                let verdict = |node: &Option<Arc<Node>>| node.as_ref().map(|node| verdict(set, &tolerations, node));
+                verdict(&delta.old) != verdict(&delta.new)
+            };
+            cache.daemon_sets.all().iter().filter(is_reseated).map(|set| set.key()).collect()
         }
         Change::Pod(delta) => super::owners_of(delta, Kind::DaemonSet, |pod| {
-            let sets = cache.daemon_sets.select(pod.namespace(), |set| selector(set).matches(pod.labels()));
-            sets.iter().map(|set| set.key()).collect()
+            cache.daemon_sets.selecting(pod, |set| selector(set).matches(pod.labels()))
         }),
         Change::ControllerRevision(delta) => super::owners_of(delta, Kind::DaemonSet, |_| Vec::new()),
         _ => Vec::new(),
@@ -173,6 +178,13 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     plan
 }
 
+/// Whether a pod belongs on the node, and whether one may stay there.
+fn verdict(set: &DaemonSet, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
+    let chosen = nodefit::chooses(&set.spec.template["spec"], node);
+    let admits = |effects| chosen && !nodefit::repels(tolerations, node, effects);
+    (admits(&["NoSchedule", "NoExecute"][..]), admits(&["NoExecute"]))
+}
+
 fn seats(observed: &Observed, pods: &[Arc<Pod>]) -> Vec<Seat> {
     let tolerations = place::tolerations(&observed.set.spec.template);
     let mut by_node: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
@@ -183,14 +195,9 @@ fn seats(observed: &Observed, pods: &[Arc<Pod>]) -> Vec<Seat> {
         .nodes
         .iter()
         .map(|node| {
-            let chosen = nodefit::chooses(&observed.set.spec.template["spec"], node);
-            Seat {
-                node: node.name().to_owned(),
-                exists: true,
-                wanted: chosen && !nodefit::repels(&tolerations, node, &["NoSchedule", "NoExecute"]),
-                tolerated: chosen && !nodefit::repels(&tolerations, node, &["NoExecute"]),
-                pods: by_node.remove(node.name()).unwrap_or_default(),
-            }
+            let (wanted, tolerated) = verdict(&observed.set, &tolerations, node);
+            let pods = by_node.remove(node.name()).unwrap_or_default();
+            Seat { node: node.name().to_owned(), exists: true, wanted, tolerated, pods }
         })
         .collect();
     // What stands on a node that is no more is for the pod collector; what waits for one goes.

@@ -79,8 +79,7 @@ fn woken_by_set(cache: &Cache, delta: &Delta<ReplicaSet>) -> Vec<ObjectKey> {
             }
             Some(_) => {}
             None => {
-                let matching = cache.deployments.select(set.namespace(), |own| selector(own).matches(set.labels()));
-                keys.extend(matching.iter().map(|own| own.key()));
+                keys.extend(cache.deployments.selecting(&**set, |own| selector(own).matches(set.labels())));
             }
         }
     }

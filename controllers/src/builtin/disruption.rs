@@ -1,6 +1,6 @@
 //! Disruption budgets: how many pods may be taken away right now.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::scale::Reader;
 use super::{reference, seconds};
 use crate::control_loop::{Controller, Pass, PassError};
-use crate::informer::{Cache, Change, Delta};
+use crate::informer::{Cache, Change, Delta, required_by};
 use crate::kind::Kind;
 use crate::objects::autoscaling::ObjectRef;
 use crate::objects::{BudgetStatus, Condition, Deployment, Pod, PodDisruptionBudget, Projected, ReplicaSet, condition};
@@ -69,7 +69,9 @@ impl Controller for Disruption {
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
         Box::pin(async move {
             let Some(budget) = pass.cache.budgets.get(&key) else { return Ok(Plan::nothing()) };
-            let pods = pass.cache.pods.labelled(budget.namespace(), |labels| budget.spec.selector.matches(labels));
+            let selector = &budget.spec.selector;
+            let pods =
+                pass.cache.pods.labelled(budget.namespace(), &required_by(selector), |labels| selector.matches(labels));
 
             let counted = if needs_sizes(&budget) { &pods[..] } else { &[] };
             let is_polled = counted.iter().filter_map(|pod| pod.controller()).any(is_custom);
@@ -125,20 +127,19 @@ fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-    let pods = match change {
+    let pods: Vec<Arc<Pod>> = match change {
         Change::PodDisruptionBudget(delta) => return vec![delta.key.clone()],
-        Change::Pod(delta) => delta.states().cloned().collect(),
+        Change::Pod(delta) => delta.labelled_states().cloned().collect(),
         Change::ReplicaSet(delta) => pods_if_resized(cache, delta, ReplicaSet::replicas),
         Change::ReplicationController(delta) => pods_if_resized(cache, delta, |own| own.spec.replicas.unwrap_or(1)),
         Change::Deployment(delta) => pods_if_resized(cache, delta, Deployment::replicas),
         Change::StatefulSet(delta) => pods_if_resized(cache, delta, |own| own.spec.replicas.unwrap_or(1)),
         _ => return Vec::new(),
     };
-    let Some(namespace) = pods.first().map(|pod| pod.namespace()) else { return Vec::new() };
 
-    let labels: BTreeSet<_> = pods.iter().map(|pod| pod.labels()).collect();
-    let selects = |budget: &PodDisruptionBudget| labels.iter().any(|labels| budget.spec.selector.matches(*labels));
-    cache.budgets.select(namespace, selects).iter().map(|budget| budget.key()).collect()
+    let by_labels: BTreeMap<_, &Pod> = pods.iter().map(|pod| (pod.labels(), &**pod)).collect();
+    let budgets = |(labels, pod)| cache.budgets.selecting(pod, |budget| budget.spec.selector.matches(labels));
+    by_labels.into_iter().flat_map(budgets).collect()
 }
 
 /// The pods of a workload, also those of its ReplicaSets, if the change alters what [`scale`] finds for them.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use quorate_api::name::ObjectKey;
 
-use super::backends::{HEADLESS_LABEL, family_of, hostname, pods_of, ports, selects, services_of_pod, target_ref};
+use super::backends::{HEADLESS_LABEL, family_of, hostname, pods_of, ports, services_of, services_of_pod, target_ref};
 use super::controller_reference;
 use super::slices::{self, Group, SliceOwner};
 use crate::control_loop::{Pass, Pure};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Node, Pod, Projected, Service};
 use crate::plan::{Plan, Postponable};
@@ -57,12 +57,11 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
                 return Vec::new();
             }
             // The zones' shares of the CPUs have changed.
-            let mut services = cache.services.all();
-            services.retain(|own| hints::is_auto(own.annotations()));
-            for pod in cache.pods.on_node(&delta.key.name).iter().filter(|_| has_moved) {
-                services.extend(cache.services.select(pod.namespace(), |service| selects(service, pod)));
+            let mut services: Vec<_> = cache.services.linked(&Link::AutoHints).iter().map(|own| own.key()).collect();
+            if has_moved {
+                services.extend(cache.pods.on_node(&delta.key.name).iter().flat_map(|pod| services_of(cache, pod)));
             }
-            services.iter().map(|own| own.key()).collect()
+            services
         }
         _ => Vec::new(),
     }

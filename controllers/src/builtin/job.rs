@@ -70,7 +70,7 @@ impl Controller for JobController {
             Change::Job(delta) => vec![delta.key.clone()],
             Change::Pod(delta) => owners_of(delta, Kind::Job, |pod| {
                 let adopts = |job: &Job| !job.is_finished() && selector_of(&job.spec.selector).matches(pod.labels());
-                cache.jobs.select(pod.namespace(), adopts).iter().map(|job| job.key()).collect()
+                cache.jobs.selecting(pod, adopts)
             }),
             _ => Vec::new(),
         }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::reference;
 use super::slices::SERVICE_LABEL;
 use crate::control_loop::Pure;
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::{Condition, Node, Projected, Service, ServicePort, condition};
 use crate::plan::{Action, Event, Patch, PatchKind, Plan, Target};
@@ -93,7 +93,7 @@ fn is_ours(service: &Service) -> bool {
 }
 
 fn served_here(cache: &Cache) -> Vec<Arc<Service>> {
-    cache.services.all().into_iter().filter(|service| is_ours(service)).collect()
+    cache.services.linked(&Link::LoadBalancer).into_iter().filter(|service| is_ours(service)).collect()
 }
 
 /// The first of each family; none if the node should get no traffic.
@@ -171,9 +171,7 @@ fn check_ports(cache: &Cache, service: &Service) -> Result<(), Refusal> {
 
 fn addresses(cache: &Cache, service: &Service) -> Result<Vec<String>, Refusal> {
     check_ports(cache, service)?;
-    let slices = cache.endpoint_slices.select(service.namespace(), |slice| {
-        slice.labels().get(SERVICE_LABEL).is_some_and(|name| name == service.name())
-    });
+    let slices = cache.endpoint_slices.linked(&Link::Service(service.key()));
     let ready = slices.iter().flat_map(|slice| slice.endpoints()).filter(|it| it.conditions.ready != Some(false));
     let hosts: BTreeSet<&str> = ready.filter_map(|endpoint| endpoint.node_name.as_deref()).collect();
     let nodes = cache.nodes.all();

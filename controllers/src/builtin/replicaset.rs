@@ -62,8 +62,7 @@ pub(crate) fn replica_set_controller() -> Pure {
         wakes: |cache, change| match change {
             Change::ReplicaSet(delta) => vec![delta.key.clone()],
             Change::Pod(delta) => owners_of(delta, Kind::ReplicaSet, |pod| {
-                let sets = cache.replica_sets.select(pod.namespace(), |set| from_replica_set(set).would_own(pod));
-                sets.iter().map(|set| set.key()).collect()
+                cache.replica_sets.selecting(pod, |set| from_replica_set(set).would_own(pod))
             }),
             _ => Vec::new(),
         },
@@ -83,9 +82,7 @@ pub(crate) fn replication_controller() -> Pure {
         wakes: |cache, change| match change {
             Change::ReplicationController(delta) => vec![delta.key.clone()],
             Change::Pod(delta) => owners_of(delta, Kind::ReplicationController, |pod| {
-                let owners =
-                    cache.replication_controllers.select(pod.namespace(), |own| from_controller(own).would_own(pod));
-                owners.iter().map(|own| own.key()).collect()
+                cache.replication_controllers.selecting(pod, |own| from_controller(own).would_own(pod))
             }),
             _ => Vec::new(),
         },

@@ -84,14 +84,14 @@ impl Controller for StatefulSets {
         match change {
             Change::StatefulSet(delta) => vec![delta.key.clone()],
             Change::Pod(delta) => owners_of(delta, Kind::StatefulSet, |pod| {
-                let sets = cache.stateful_sets.select(pod.namespace(), |set| selector(set).matches(pod.labels()));
-                sets.iter().map(|set| set.key()).collect()
+                cache.stateful_sets.selecting(pod, |set| selector(set).matches(pod.labels()))
             }),
             Change::ControllerRevision(delta) => owners_of(delta, Kind::StatefulSet, |_| Vec::new()),
             Change::PersistentVolumeClaim(delta) => {
                 let namespace = delta.key.namespace.as_deref().unwrap_or_default();
-                let sets = cache.stateful_sets.select(namespace, |set| identity::names_claim(set, &delta.key.name));
-                sets.iter().map(|set| set.key()).collect()
+                let sets =
+                    identity::possible_sets(&delta.key.name).filter_map(|set| cache.stateful_sets.find(namespace, set));
+                sets.filter(|set| identity::names_claim(set, &delta.key.name)).map(|set| set.key()).collect()
             }
             _ => Vec::new(),
         }

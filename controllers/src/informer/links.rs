@@ -1,16 +1,19 @@
-//! What pods, claims, volumes, attachments and EndpointSlices refer to. The cache finds them by that, so one change scans none of the others.
+//! What objects refer to. The cache finds them by that, so one change scans none of the others.
 
 use quorate_api::name::ObjectKey;
-use quorate_api::quorate::volumes::volume::{self, Fill};
+use quorate_api::quorate::volumes::holdings::HOLDING_PREFIX;
+use quorate_api::quorate::volumes::node::{DELETE_PREFIX, REQUEST_PREFIX, TRASH_PREFIX};
+use quorate_api::quorate::volumes::volume::{self, Fill, VolumeId};
 
 use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim, VolumeAttachment};
-use crate::objects::{EndpointSlice, Pod, Projected};
+use crate::objects::{EndpointSlice, Node, Pod, Projected, Service};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Link {
     /// From the pods that mount it, and the volumes that are reserved for it.
     Claim(ObjectKey),
-    /// From the claims that name it, its attachments, and the volumes that wait for a copy of it.
+    /// From the claims that name it, its attachments, the volumes that wait for a copy of it, and the nodes that
+    /// have its data or a request about it.
     Volume(String),
     /// From the volumes of a CSI driver's disk.
     Disk { driver: String, handle: String },
@@ -20,6 +23,31 @@ pub(crate) enum Link {
     FormerNode(String),
     /// From its EndpointSlices.
     Service(ObjectKey),
+    /// From the Services of type `LoadBalancer`.
+    LoadBalancer,
+    /// From the Services whose endpoints are shared out among the zones.
+    AutoHints,
+}
+
+pub(super) fn of_node(node: &Node) -> Vec<Link> {
+    node.annotations().keys().filter_map(|key| volume_named_by(key)).map(Link::Volume).collect()
+}
+
+/// By an annotation of a node.
+pub(crate) fn volume_named_by(annotation: &str) -> Option<String> {
+    if let Some(id) = annotation.strip_prefix(TRASH_PREFIX) {
+        return VolumeId::parse(id).map(|id| id.name);
+    }
+    [REQUEST_PREFIX, HOLDING_PREFIX, DELETE_PREFIX]
+        .iter()
+        .find_map(|own| annotation.strip_prefix(own))
+        .map(str::to_owned)
+}
+
+pub(super) fn of_service(service: &Service) -> Vec<Link> {
+    let links =
+        [(service.spec.kind == "LoadBalancer", Link::LoadBalancer), (service.has_auto_hints(), Link::AutoHints)];
+    links.into_iter().filter_map(|(has, link)| has.then_some(link)).collect()
 }
 
 pub(super) fn of_pod(pod: &Pod) -> Vec<Link> {

@@ -1,4 +1,4 @@
-//! The objects of one kind, with indexes by owner, by node, by labels and by links.
+//! The objects of one kind, with indexes by owner, by node, by labels, by selector and by links.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +8,7 @@ use quorate_api::name::ObjectKey;
 use quorate_reflector::Event;
 use tokio::sync::watch;
 
+use super::labels::{ByLabels, BySelector, Labels, Required};
 use super::{Link, Write};
 use crate::objects::Projected;
 
@@ -17,6 +18,7 @@ const NEIGHBOURS: usize = 16;
 
 /// Lets an object take equal parts from its neighbours.
 type Share<K> = fn(&mut K, &[&K]);
+type RequiredBy<K> = fn(&K) -> Required<'_>;
 
 #[derive(Debug)]
 pub(crate) struct Store<K> {
@@ -26,6 +28,7 @@ pub(crate) struct Store<K> {
     node_of: fn(&K) -> &str,
     links_of: fn(&K) -> Vec<Link>,
     share: Option<Share<K>>,
+    required_by: Option<RequiredBy<K>>,
     indexes_labels: bool,
     indexes_owners: bool,
 }
@@ -37,11 +40,11 @@ struct State<K> {
     by_owner: Index<K>,
     by_node: Index<K>,
     by_link: BTreeMap<Link, BTreeSet<Arc<ObjectKey>>>,
-    /// By namespace, then by the whole set of labels, which the replicas of a workload share.
-    by_labels: BTreeMap<String, BTreeMap<Labels, BTreeSet<Arc<ObjectKey>>>>,
+    /// These two first by namespace.
+    by_labels: BTreeMap<String, ByLabels>,
+    by_selector: BTreeMap<String, BySelector>,
 }
 
-type Labels = BTreeMap<String, String>;
 type Objects<K> = BTreeMap<Arc<ObjectKey>, Arc<K>>;
 type Index<K> = BTreeMap<String, Objects<K>>;
 
@@ -79,14 +82,15 @@ pub(crate) enum Effect {
 
 impl<K> Default for Store<K> {
     fn default() -> Self {
-        let (objects, by_owner, by_node, by_link, by_labels) = Default::default();
-        let state = RwLock::new(State { objects, by_owner, by_node, by_link, by_labels });
+        let (objects, by_owner, by_node, by_link, by_labels, by_selector) = Default::default();
+        let state = RwLock::new(State { objects, by_owner, by_node, by_link, by_labels, by_selector });
         Self {
             state,
             progress: watch::Sender::default(),
             node_of: |_| "",
             links_of: |_| Vec::new(),
             share: None,
+            required_by: None,
             indexes_labels: false,
             indexes_owners: true,
         }
@@ -104,6 +108,10 @@ impl<K: Projected> Store<K> {
 
     pub(super) fn indexed_by_labels(self, indexes_labels: bool) -> Self {
         Self { indexes_labels, ..self }
+    }
+
+    pub(super) fn indexed_by_selector(self, required_by: RequiredBy<K>) -> Self {
+        Self { required_by: Some(required_by), ..self }
     }
 
     pub(super) fn indexed_by_owner(self, indexes_owners: bool) -> Self {
@@ -142,14 +150,27 @@ impl<K: Projected> Store<K> {
         from.take_while(|own| own.namespace() == namespace && own.name().starts_with(prefix)).cloned().collect()
     }
 
-    /// The objects of a namespace whose labels `wanted` accepts, by name. Only for the kinds that the cache indexes by labels.
-    pub(crate) fn labelled(&self, namespace: &str, wanted: impl Fn(&Labels) -> bool) -> Vec<Arc<K>> {
+    /// The objects of a namespace whose labels `wanted` accepts, by name. It must accept none that lack a `required` label.
+    /// Only for the kinds that the cache indexes by labels.
+    pub(crate) fn labelled(
+        &self,
+        namespace: &str,
+        required: &Required<'_>,
+        wanted: impl Fn(&Labels) -> bool,
+    ) -> Vec<Arc<K>> {
         let state = self.read();
-        let sets = state.by_labels.get(namespace).into_iter().flatten().filter(|(labels, _)| wanted(labels));
-        let mut all: Vec<Arc<K>> =
-            sets.flat_map(|(_, keys)| keys).filter_map(|key| state.objects.get(key)).cloned().collect();
+        let keys = state.by_labels.get(namespace).map_or_default(|index| index.find(required, wanted));
+        let mut all: Vec<Arc<K>> = keys.into_iter().filter_map(|key| state.objects.get(key)).cloned().collect();
         all.sort_by(|a, b| a.name().cmp(b.name()));
         all
+    }
+
+    /// The keys of the objects that `selects` accepts, of those in the namespace of `other` whose selector may match its
+    /// labels. Only for the kinds that the cache indexes by selector.
+    pub(crate) fn selecting(&self, other: &impl Projected, selects: impl Fn(&K) -> bool) -> Vec<ObjectKey> {
+        let state = self.read();
+        let keys = state.by_selector.get(other.namespace()).into_iter().flat_map(|index| index.find(other.labels()));
+        keys.filter(|key| state.objects.get(*key).is_some_and(|own| selects(own))).map(|key| (**key).clone()).collect()
     }
 
     /// The objects of a namespace whose controller has this uid, by name. An empty uid selects those without a controller.
@@ -248,6 +269,9 @@ impl<K: Projected> Store<K> {
         if self.indexes_labels {
             state.relabel(&shared, states.map(|object| object.map(K::labels)));
         }
+        if let Some(required_by) = self.required_by {
+            state.reselect(&shared, states.map(|object| object.map(required_by)));
+        }
         Delta { key, old, new }
     }
 
@@ -323,19 +347,30 @@ impl<K> State<K> {
             return;
         }
         let namespace = key.namespace.as_deref().unwrap_or_default();
-        let sets = self.by_labels.entry(namespace.to_owned()).or_default();
-        if let Some(labels) = before
-            && sets.get_mut(labels).is_some_and(|keys| keys.remove(key) && keys.is_empty())
-        {
-            sets.remove(labels);
+        let index = self.by_labels.entry(namespace.to_owned()).or_default();
+        if let Some(labels) = before {
+            index.remove(labels, key);
         }
-        if let Some(labels) = after {
-            match sets.get_mut(labels) {
-                Some(keys) => drop(keys.insert(Arc::clone(key))),
-                None => drop(sets.insert(labels.clone(), [Arc::clone(key)].into())),
-            }
-        } else if sets.is_empty() {
-            self.by_labels.remove(namespace);
+        match after {
+            Some(labels) => index.insert(labels, Arc::clone(key)),
+            None if index.is_empty() => drop(self.by_labels.remove(namespace)),
+            None => {}
+        }
+    }
+
+    fn reselect(&mut self, key: &Arc<ObjectKey>, [before, after]: [Option<Required<'_>>; 2]) {
+        if before == after {
+            return;
+        }
+        let namespace = key.namespace.as_deref().unwrap_or_default();
+        let index = self.by_selector.entry(namespace.to_owned()).or_default();
+        if let Some(required) = before {
+            index.remove(&required, key);
+        }
+        match after {
+            Some(required) => index.insert(&required, Arc::clone(key)),
+            None if index.is_empty() => drop(self.by_selector.remove(namespace)),
+            None => {}
         }
     }
 
@@ -379,6 +414,15 @@ impl<K> Delta<K> {
     /// Every state the step touches: keys that only the old one names must be woken too.
     pub(crate) fn states(&self) -> impl Iterator<Item = &Arc<K>> {
         self.old.iter().chain(self.new.iter())
+    }
+
+    /// One state for each set of labels.
+    pub(crate) fn labelled_states(&self) -> impl Iterator<Item = &Arc<K>>
+    where
+        K: Projected,
+    {
+        let relabelled = self.old.iter().filter(|old| self.new.as_ref().is_none_or(|new| new.labels() != old.labels()));
+        relabelled.chain(self.new.iter())
     }
 }
 

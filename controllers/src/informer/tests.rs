@@ -62,7 +62,9 @@ fn the_index_of_labels_follows_relabelling_and_deletion() {
     let put = |name, labels: Value| {
         pods.put(from_value(json!({"metadata": {"name": name, "namespace": "a", "labels": labels}})).unwrap())
     };
-    let of = |namespace, app| names(pods.labelled(namespace, |labels| labels.get("app").is_some_and(|own| own == app)));
+    let of = |namespace, app| {
+        names(pods.labelled(namespace, &vec![("app", app)], |labels| labels.get("app").is_some_and(|own| own == app)))
+    };
     put("x", json!({"app": "web", "track": "canary"}));
     put("y", json!({"app": "web"}));
     put("z", json!({"app": "web"}));
@@ -70,6 +72,34 @@ fn the_index_of_labels_follows_relabelling_and_deletion() {
     put("y", json!({"app": "db"}));
     pods.remove(&ObjectKey::namespaced("a", "x"), 1);
     assert_eq!([of("a", "web"), of("a", "db")], ["z", "y"]);
+}
+
+#[test]
+fn a_selector_and_labels_meet_without_a_scan_of_their_namespace() {
+    let cache = Cache::default();
+    let metadata = |name: &str| json!({"name": name, "namespace": "a", "labels": {"a": "common", "app": name}});
+    let put_service = |name: &str, selector: Value| {
+        cache.services.put(from_value(json!({"metadata": metadata(name), "spec": {"selector": selector}})).unwrap())
+    };
+    for name in (0..100).map(|number| format!("n{number}")) {
+        cache.pods.put(from_value(json!({"metadata": metadata(&name)})).unwrap());
+        put_service(&name, json!({"a": "common", "app": name}));
+    }
+
+    // Whatever is compared is accepted.
+    let pods = |required| names(cache.pods.labelled("a", &required, |_| true));
+    assert_eq!(pods(vec![("a", "common"), ("app", "n7")]), "n7");
+    assert_eq!(pods(vec![("a", "common"), ("app", "none")]), "");
+    assert_eq!(cache.pods.labelled("a", &Vec::new(), |_| true).len(), 100);
+
+    let pod = cache.pods.find("a", "n7").unwrap();
+    let services = || cache.services.selecting(&*pod, |_| true).into_iter().map(|key| key.name).collect::<Vec<_>>();
+    assert_eq!(services(), ["n7"]);
+    put_service("n8", json!({"app": "n7"}));
+    put_service("n7", json!({"app": "n8"}));
+    assert_eq!(services(), ["n8"]);
+    cache.services.remove(&ObjectKey::namespaced("a", "n8"), 1);
+    assert_eq!(services(), [""; 0]);
 }
 
 #[test]

@@ -8,6 +8,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Condition, Projected, projected};
 
+/// The older one wins where a Service has both.
+const TOPOLOGY_ANNOTATIONS: [&str; 2] =
+    ["service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode"];
+
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Service {
@@ -211,6 +215,12 @@ impl EndpointSlice {
 }
 
 impl Service {
+    /// Its endpoints are to be shared out among the zones.
+    pub(crate) fn has_auto_hints(&self) -> bool {
+        let mode = TOPOLOGY_ANNOTATIONS.iter().find_map(|key| self.annotations().get(*key));
+        mode.is_some_and(|mode| mode == "Auto" || mode == "auto")
+    }
+
     pub(crate) fn is_headless(&self) -> bool {
         self.spec.cluster_ip == "None"
     }

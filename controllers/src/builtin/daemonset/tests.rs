@@ -306,3 +306,17 @@ fn a_node_that_takes_no_new_pod_does_not_hold_up_a_roll() {
     scene.pass();
     assert_eq!(scene.0.read::<Pod>("pods").iter().filter(|pod| pod.is_deleting()).count(), 2);
 }
+
+#[test]
+fn a_node_wakes_a_set_only_when_its_pod_is_to_come_or_go() {
+    let cache = Cache::default();
+    cache.daemon_sets.put(serde_json::from_value(daemon(&json!({}))).unwrap());
+    let woken = |labels: Value| {
+        let node = serde_json::from_value(json!({"metadata": {"name": "n", "labels": labels}})).unwrap();
+        wakes(&cache, &Change::Node(cache.nodes.put(node))).len()
+    };
+
+    let labels =
+        [json!({}), json!({"team": "a"}), json!({"disk": "ssd"}), json!({"disk": "ssd", "team": "b"}), json!({})];
+    assert_eq!(labels.map(woken), [1, 0, 1, 0, 1]);
+}

@@ -12,9 +12,6 @@ use crate::kind::Kind;
 use crate::objects::{EndpointSlice, Hint, Hinted, Hints, Node, Projected};
 use crate::plan::{Action, Plan, Target};
 
-/// The older one wins where a Service has both.
-const TOPOLOGY_ANNOTATIONS: [&str; 2] =
-    ["service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode"];
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 /// Adds hints to the endpoints that the plan writes, and rewrites the other slices whose hints are outdated.
@@ -65,16 +62,11 @@ pub(super) enum Mode {
     Assigned(BTreeMap<String, String>),
 }
 
-pub(super) fn is_auto(annotations: &BTreeMap<String, String>) -> bool {
-    let mode = TOPOLOGY_ANNOTATIONS.iter().find_map(|key| annotations.get(*key));
-    mode.is_some_and(|mode| mode == "Auto" || mode == "auto")
-}
-
 impl Mode {
     /// The annotations take precedence over the field.
     pub(super) fn of(observed: &Observed, cache: &Cache) -> Self {
         let service = &observed.service;
-        if is_auto(service.annotations()) {
+        if service.has_auto_hints() {
             return assigned(observed, &cache.nodes.all()).map_or(Self::None, Self::Assigned);
         }
         Self::of_distribution(&service.spec.traffic_distribution)

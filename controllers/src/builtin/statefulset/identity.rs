@@ -25,6 +25,12 @@ pub(super) fn names_claim(set: &StatefulSet, claim: &str) -> bool {
     set.spec.volume_claim_templates.iter().any(|template| claim_name(template, set.name()) == stem)
 }
 
+/// A claim is named `TEMPLATE-SET-ORDINAL`, and both names may have hyphens.
+pub(super) fn possible_sets(claim: &str) -> impl Iterator<Item = &str> {
+    let stem = claim.rsplit_once('-').map(|(stem, _ordinal)| stem);
+    std::iter::successors(stem, |rest| Some(rest.split_once('-')?.1)).skip(1)
+}
+
 pub(super) fn claim_name(template: &Value, pod: &str) -> String {
     format!("{}-{pod}", template["metadata"]["name"].as_str().unwrap_or_default())
 }

@@ -4,15 +4,19 @@
 
 use std::cmp::Reverse;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_api::quantity::Quantity;
 use serde_json::{Value, json};
 
+use super::offers::Offers;
 use super::{BOUND_BY_CONTROLLER, LOCAL_PROVISIONER, at_uid, at_version, normal, target, warning};
 use crate::builtin::{reference, selector_of};
-use crate::control_loop::Pure;
+use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::Projected;
@@ -25,44 +29,102 @@ const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 const BETA_STORAGE_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
 /// On volumes: the size of the file system while an expansion is unfinished.
 const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
+/// The watch does not tell a claim that the volume of its choice has been deleted.
+const CHOICE_CHECK: Duration = Duration::from_secs(1);
 
-pub(crate) fn controller() -> Pure {
-    Pure {
-        name: "persistentvolume_claims",
-        kind: Kind::PersistentVolumeClaim,
-        account: "persistent-volume-binder",
-        component: "persistentvolume-controller",
-        wakes,
-        plan: |pass, key| {
-            pass.cache.claims.get(key).map_or_else(Plan::nothing, |claim| Plan::of(actions(&pass.cache, &claim)))
-        },
+/// Keys are claims, and free volumes.
+#[derive(Debug, Default)]
+pub(crate) struct Binder(Mutex<Offers>);
+
+impl Binder {
+    fn offers(&self) -> MutexGuard<'_, Offers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn plan(&self, cache: &Cache, key: &ObjectKey) -> Plan {
+        if key.namespace.is_none() {
+            let claims = cache.volumes.get(key).map_or_default(|volume| takers(cache, &volume));
+            return self.offers().offer(key, claims);
+        }
+
+        let Some(claim) = cache.claims.get(key) else { return Plan::nothing() };
+        let mut plan = Plan::of(actions(cache, &claim));
+        let is_choice = |action: &Action| matches!(action, Action::Patch(patch) if patch.target.namespace.is_none());
+        if claim.spec.volume_name.is_empty() && plan.actions.iter().any(is_choice) {
+            plan.look_again_in(CHOICE_CHECK);
+        }
+        plan
     }
 }
 
-fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-    let claims = |link: Link| cache.claims.linked(&link).into_iter().map(|claim| claim.key());
-    match change {
-        Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
-        Change::PersistentVolume(delta) => {
-            let mut keys: Vec<ObjectKey> = claims(Link::Volume(delta.key.name.clone())).collect();
-            keys.extend(delta.states().filter_map(|volume| Some(volume.spec.claim_ref.as_ref()?.key())));
-
-            // A claim that loses a volume to another is tried again for its refused write, unlike one whose choice is deleted.
-            if let Some(volume) = delta.latest().filter(|volume| volume.spec.claim_ref.is_none()) {
-                let is_woken = |claim: &&Arc<PersistentVolumeClaim>| {
-                    delta.new.is_none() || (volume.status.phase == "Available" && mismatch(volume, claim).is_none())
-                };
-                let waiting = cache.claims.linked(&Link::Unbound(volume.class().to_owned()));
-                keys.extend(waiting.iter().filter(is_woken).map(|claim| claim.key()));
-            }
-            keys
-        }
-        // Claims without a class may wait for a default one.
-        Change::StorageClass(delta) => {
-            [&delta.key.name, ""].into_iter().flat_map(|name| claims(Link::Unbound(name.to_owned()))).collect()
-        }
-        _ => Vec::new(),
+impl Controller for Binder {
+    fn name(&self) -> &'static str {
+        "persistentvolume_claims"
     }
+
+    fn account(&self) -> &'static str {
+        "persistent-volume-binder"
+    }
+
+    fn component(&self) -> &'static str {
+        "persistentvolume-controller"
+    }
+
+    fn take_due(&self) -> Vec<ObjectKey> {
+        self.offers().take_due()
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(if key.namespace.is_some() { Kind::PersistentVolumeClaim } else { Kind::PersistentVolume }, key)
+    }
+
+    fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+        let claims = |link: Link| cache.claims.linked(&link).into_iter().map(|claim| claim.key());
+        match change {
+            Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
+            Change::PersistentVolume(delta) => {
+                let mut keys: Vec<ObjectKey> = claims(Link::Volume(delta.key.name.clone())).collect();
+                keys.extend(delta.states().filter_map(|volume| Some(volume.spec.claim_ref.as_ref()?.key())));
+                keys.extend(delta.new.as_deref().is_some_and(is_free).then(|| delta.key.clone()));
+                keys
+            }
+            // Claims without a class may wait for a default one.
+            Change::StorageClass(delta) => {
+                [&delta.key.name, ""].into_iter().flat_map(|name| claims(Link::Unbound(name.to_owned()))).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
+        Box::pin(async move { Ok(self.plan(&pass.cache, &key)) })
+    }
+}
+
+fn is_free(volume: &PersistentVolume) -> bool {
+    volume.spec.claim_ref.is_none() && volume.status.phase == "Available"
+}
+
+/// The waiting claims that could take the volume.
+fn takers(cache: &Cache, volume: &PersistentVolume) -> Vec<ObjectKey> {
+    let class = cache.storage_classes.get(&ObjectKey::cluster(volume.class()));
+    if !is_free(volume) || class.is_some_and(|class| class.waits_for_consumer()) {
+        return Vec::new();
+    }
+
+    let mut claims = cache.claims.linked(&Link::Unbound(volume.class().to_owned()));
+    claims.retain(|claim| {
+        let selector = claim.spec.selector.as_ref().map(selector_of);
+        mismatch(volume, claim).is_none() && selector.is_none_or(|selector| selector.matches(volume.labels()))
+    });
+    claims.sort_by_cached_key(|claim| rank(claim, volume));
+    claims.iter().map(|claim| claim.key()).collect()
+}
+
+/// An arbitrary order. Claims that are bound at the same time would else all choose the first of equal volumes, and volumes
+/// the first claim.
+fn rank(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((claim.uid(), volume.name()))
 }
 
 fn actions(cache: &Cache, claim: &PersistentVolumeClaim) -> Vec<Action> {
@@ -128,13 +190,9 @@ fn best_match(cache: &Cache, claim: &PersistentVolumeClaim, is_delayed: bool) ->
         candidates.extend(free.into_iter().filter(is_offered));
     }
 
-    // Claims that are bound at the same time would all choose the first of equal volumes, and one would get it.
-    let rank =
-        |volume: &PersistentVolume| BuildHasherDefault::<DefaultHasher>::new().hash_one((claim.uid(), volume.name()));
-    candidates
-        .into_iter()
-        .filter(|volume| mismatch(volume, claim).is_none())
-        .min_by_key(|volume| (!volume.is_for(claim), volume.spec.access_modes.len(), volume.bytes(), rank(volume)))
+    candidates.into_iter().filter(|volume| mismatch(volume, claim).is_none()).min_by_key(|volume| {
+        (!volume.is_for(claim), volume.spec.access_modes.len(), volume.bytes(), rank(claim, volume))
+    })
 }
 
 fn unbound(cache: &Cache, claim: &PersistentVolumeClaim) -> Vec<Action> {

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{LOCAL_ACCOUNT, answers_requests, at_version, target, warning};
 use crate::control_loop::{Pass, Pure};
-use crate::informer::{Cache, Change};
+use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
 use crate::objects::persistent::PersistentVolume;
 use crate::objects::{Node, Pod, Projected};
@@ -98,8 +98,11 @@ pub(super) fn newer_generation(cache: &Cache, volume: &PersistentVolume) -> Opti
     let mut known = BTreeSet::from_iter(volume::newer_generation(annotations));
     let mut owned = volume::generation(annotations);
 
-    let reporters =
-        if may_be_restored(cache, volume) { cache.nodes.all() } else { Vec::from_iter(owner(cache, volume)) };
+    let reporters = if may_be_restored(cache, volume) {
+        cache.nodes.linked(&Link::Volume(volume.name().to_owned()))
+    } else {
+        Vec::from_iter(owner(cache, volume))
+    };
     for node in &reporters {
         known.extend(Holding::newest(node.annotations(), volume.name()).map(|holding| holding.generation));
         if volume::owner(annotations).is_some_and(|owner| owner == node.name())

@@ -3,12 +3,14 @@
 //!
 //! This controller never chooses another owner. A node that is merely silent may have newer data than any backup.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_api::name::ObjectKey;
 use quorate_api::quorate::volumes::holdings::{HOLDING_PREFIX, Holding};
-use quorate_api::quorate::volumes::node::{self, Outcome, REQUEST_PREFIX, Request, TRASH_PREFIX, Task, TrashEntry};
+use quorate_api::quorate::volumes::node::{self, Outcome, REQUEST_PREFIX, Request, Task, TrashEntry};
 use quorate_api::quorate::volumes::volume::{
     self, BACKUP_REQUEST, FILL, FORMER_NODES, Fill, INSTALLATION, MOVED_FROM, MOVING_UNTIL, Spec, VolumeId,
 };
@@ -17,7 +19,7 @@ use serde_json::{Value, json};
 use super::reclaim::{annotate, is_to_be_deleted};
 use super::{LOCAL_ACCOUNT, answers_requests, at_version, claim_name, generations, normal, target, warning};
 use crate::control_loop::{Pass, Pure};
-use crate::informer::{Cache, Change, Link};
+use crate::informer::{Cache, Change, Link, volume_named_by};
 use crate::kind::Kind;
 use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim};
 use crate::objects::{Node, Projected};
@@ -49,7 +51,8 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
             let is_changed = |key: &str| old.and_then(|old| old.annotations().get(key)) != new.annotations().get(key);
 
             let changed = delta.states().flat_map(|node| node.annotations().keys()).filter(|key| is_changed(key));
-            let mut keys: Vec<ObjectKey> = changed.filter_map(|key| volume_named_by(key)).collect();
+            let mut keys: Vec<ObjectKey> =
+                changed.filter_map(|key| volume_named_by(key)).map(|name| ObjectKey::cluster(&name)).collect();
             if is_changed(INSTALLATION) || old.and_then(generations::cluster_of) != generations::cluster_of(new) {
                 keys.extend(volumes_concerning(cache, Some(new)));
             }
@@ -69,13 +72,15 @@ fn volumes_concerning(cache: &Cache, node: Option<&Node>) -> Vec<ObjectKey> {
     volumes.iter().filter(|own| concerns(own, node)).map(|own| own.key()).collect()
 }
 
-fn volume_named_by(annotation: &str) -> Option<ObjectKey> {
-    match annotation.strip_prefix(TRASH_PREFIX) {
-        Some(id) => VolumeId::parse(id).map(|id| ObjectKey::cluster(&id.name)),
-        None => {
-            annotation.strip_prefix(REQUEST_PREFIX).or(annotation.strip_prefix(HOLDING_PREFIX)).map(ObjectKey::cluster)
-        }
-    }
+/// The nodes that may have something to do for the volume, or a request to withdraw.
+fn nodes_concerned(cache: &Cache, key: &ObjectKey, volume: Option<&PersistentVolume>) -> BTreeMap<String, Arc<Node>> {
+    let annotations = volume.map(Projected::annotations);
+    let owner = annotations.and_then(volume::owner).map(String::as_str);
+    let named = annotations.into_iter().flat_map(volume::former_nodes).chain(owner);
+
+    let nodes = named.filter_map(|name| cache.nodes.get(&ObjectKey::cluster(name)));
+    let nodes = nodes.chain(cache.nodes.linked(&Link::Volume(key.name.clone())));
+    nodes.filter(|node| answers_requests(node)).map(|node| (node.name().to_owned(), node)).collect()
 }
 
 fn is_owned_by(volume: &PersistentVolume, node: &str) -> bool {
@@ -108,7 +113,7 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
         end_abandoned_move(volume, pass.now, &mut plan);
     }
 
-    for node in cache.nodes.all().iter().filter(|node| answers_requests(node)) {
+    for node in nodes_concerned(cache, key, volume.as_deref()).values() {
         let wanted =
             volume.as_deref().filter(|_| !is_superseded).and_then(|volume| Some((volume, task(cache, volume, node)?)));
         match (wanted, Request::of(node.annotations(), &key.name)) {
@@ -201,7 +206,7 @@ fn way_back(cache: &Cache, volume: &PersistentVolume, claim: &PersistentVolumeCl
         let mut copies = node::trash(node.annotations()).into_iter().filter(|(id, _)| id.name == volume.name());
         copies.next_back().map(|(_, entry)| entry.since)
     };
-    let nodes = cache.nodes.all();
+    let nodes = cache.nodes.linked(&Link::Volume(volume.name().to_owned()));
     let (_, holder) = nodes.iter().filter_map(|node| Some((since(node)?, node.name()))).max()?;
     Some(format!(
         "node {holder:?} has a copy in its trash; to use that, run `quorate volume recover {} --namespace {} --from-node {holder}`",

@@ -75,7 +75,8 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let request = format!("{DELETE_PREFIX}{}", key.name);
     let withdraw = |node: &Node| node.annotations().contains_key(&request).then(|| annotate(node, &request, None));
     let Some(volume) = cache.volumes.get(key) else {
-        return Plan::of(cache.nodes.all().iter().filter_map(|node| withdraw(node)).collect());
+        let nodes = cache.nodes.linked(&Link::Volume(key.name.clone()));
+        return Plan::of(nodes.iter().filter_map(|node| withdraw(node)).collect());
     };
     let volume = volume.as_ref();
     let Some(node_name) = node_of(volume) else { return Plan::nothing() };

@@ -8,9 +8,10 @@ use quorate_api::quorate::volumes::node::{
 use serde_json::{Value, from_value, json};
 
 use super::attach::AttachDetach;
+use super::binder::Binder;
 use super::default_class::DefaultClass;
-use super::{binder, generations, lifecycle, placement, reclaim, unused};
-use crate::control_loop::{Pass, Pure};
+use super::{generations, lifecycle, placement, reclaim, unused};
+use crate::control_loop::{Controller, Pass, Pure};
 use crate::informer::{Cache, Change};
 use crate::plan::{Action, Plan};
 
@@ -78,7 +79,7 @@ fn claims_spread_over_equal_volumes() {
 
     let choose = |number: u32| {
         put_claim(&cache, &format!("u{number}"), "");
-        run(&binder::controller(), &cache, &key)
+        described(Binder::default().plan(&cache, &key))
     };
     let chosen: std::collections::BTreeSet<_> = (0..16).map(choose).collect();
     assert!(chosen.len() >= 12, "{chosen:?}");
@@ -86,23 +87,29 @@ fn claims_spread_over_equal_volumes() {
 }
 
 #[test]
-fn only_a_volume_that_could_serve_a_waiting_claim_wakes_it() {
-    let cache = Cache::default();
-    put_claim(&cache, "u", "");
-    let woken = |phase: &str, spec: Value| {
+fn a_free_volume_wakes_one_claim_and_more_only_while_none_takes_it() {
+    let (cache, binder, key) = (Cache::default(), Binder::default(), ObjectKey::cluster("v"));
+    for number in 0..30 {
+        let size = if number < 20 { "2Gi" } else { "9Gi" };
+        let metadata = json!({"name": format!("c{number}"), "namespace": "a", "uid": format!("u{number}")});
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}});
+        cache.claims.put(from_value(json!({"metadata": metadata, "spec": spec})).unwrap());
+    }
+    let offer = |phase: &str, spec: Value| {
         put_volume(&cache, "v", phase, &spec);
-        let volume = cache.volumes.get(&ObjectKey::cluster("v")).unwrap();
-        (binder::controller().wakes)(&cache, &Change::PersistentVolume(cache.volumes.put(volume.as_ref().clone())))
-            .len()
+        (binder.plan(&cache, &key).look_again.is_some(), binder.take_due().len())
     };
 
-    assert_eq!(woken("Pending", json!({})), 0);
-    assert_eq!(woken("Available", json!({"capacity": {"storage": "1Gi"}})), 0);
-    assert_eq!(woken("Available", json!({})), 1);
+    assert_eq!(offer("Pending", json!({})), (false, 0));
+    assert_eq!(offer("Available", json!({"capacity": {"storage": "1Gi"}})), (false, 0));
+    assert_eq!([(); 4].map(|()| offer("Available", json!({}))), [(true, 1), (true, 4), (true, 16), (false, 20)]);
+    assert_eq!(offer("Available", json!({})), (true, 1));
 
-    put_volume(&cache, "v", "Pending", &json!({}));
-    let deletion = Change::PersistentVolume(cache.volumes.remove(&ObjectKey::cluster("v"), 1));
-    assert_eq!((binder::controller().wakes)(&cache, &deletion).len(), 1, "the claim may have chosen it");
+    let change = Change::PersistentVolume(cache.volumes.put(cache.volumes.get(&key).unwrap().as_ref().clone()));
+    assert_eq!(binder.wakes(&cache, &change), [ObjectKey::cluster("v")]);
+    let choice = binder.plan(&cache, &ObjectKey::namespaced("a", "c0"));
+    assert!(choice.look_again.is_some(), "the volume may be deleted before the claim has it");
+    assert_eq!(offer("Available", json!({"claimRef": claim_ref()})), (false, 0));
 }
 
 #[test]
@@ -114,14 +121,14 @@ fn a_claim_gets_a_reserved_volume_or_else_the_smallest_that_fits() {
     put_volume(&cache, "classed", "Available", &json!({"storageClassName": "x"}));
     put_volume(&cache, "read-only", "Available", &json!({"accessModes": ["ReadOnlyMany"]}));
     put_volume(&cache, "released", "Released", &json!({"claimRef": {"namespace": "a", "name": "c", "uid": "earlier"}}));
-    assert_eq!(run(&binder::controller(), &cache, &key), ["FailedBinding"]);
+    assert_eq!(described(Binder::default().plan(&cache, &key)), ["FailedBinding"]);
     put_volume(&cache, "large", "Available", &json!({}));
     put_volume(&cache, "tight", "Available", &json!({"capacity": {"storage": "2Gi"}}));
-    assert_eq!(run(&binder::controller(), &cache, &key), ["patch tight"]);
+    assert_eq!(described(Binder::default().plan(&cache, &key)), ["patch tight"]);
     put_volume(&cache, "reserved", "Available", &json!({"claimRef": {"namespace": "a", "name": "c"}}));
-    assert_eq!(run(&binder::controller(), &cache, &key), ["patch reserved"]);
+    assert_eq!(described(Binder::default().plan(&cache, &key)), ["patch reserved"]);
     put_volume(&cache, "reserved", "Available", &json!({"claimRef": claim_ref()}));
-    assert_eq!(run(&binder::controller(), &cache, &key), ["reserved Bound", "patch c", "c Bound"]);
+    assert_eq!(described(Binder::default().plan(&cache, &key)), ["reserved Bound", "patch c", "c Bound"]);
 }
 
 #[test]
