@@ -113,6 +113,8 @@ def main(subject: ModuleType, folder: Path, player: list[str]) -> None:
 
     text, failing = summary(reported.read_text().splitlines())
     print(f"commands that succeeded: {text or 'none'}\nseeds {seeds[0]} to {seeds[-1]}: {len(seeds) - passed} with a violation")
+    if not text:
+        sys.exit(f"the player has reported no command to ${outcomes.VARIABLE}")
     sys.exit(f"never succeeded: {', '.join(failing)}" if failing else passed < len(seeds))
 
 
