@@ -6,10 +6,6 @@ unexport CARGO
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 # Optimised programs: for users, figures and long runs.
 BUILT = $(TARGET)/release
-# Once `make pgo` has recorded a profile, all optimised builds use it. Another version, dependency or compiler renames
-# the functions, and the profile would silently match none.
-PGO = $(TARGET)/pgo/$(shell { cat Cargo.toml Cargo.lock; rustc -V; } | sha256sum | cut -c1-12)
-PROFILED = $(foreach file,$(abspath $(wildcard $(PGO)/use.toml)),--config $(file)$(if $(RUSTFLAGS),$(error RUSTFLAGS would replace the flags of $(file); unset it, or remove that file)))
 # The demo, tests and edits: what plain `cargo build` makes.
 QUICK = $(TARGET)/debug
 cargo = $(CARGO) $(1) --locked
@@ -48,10 +44,7 @@ setup-build setup-dist setup-demo:
 	@tests/setup $(@:setup-%=%)
 
 build: setup-build ## Build what users run, optimised: quorate and quorate-chaos
-	$(call cargo,build) --release $(PROFILED) $(FEATURES) -p quorate -p quorate-chaos --bins
-
-pgo: root programs ## Record which code a cluster runs most; later optimised builds use that profile (x86-64; compiles everything again)
-	CARGO="$(CARGO)" bench/pgo $(PGO) $(QUICK)
+	$(call cargo,build) --release $(FEATURES) -p quorate -p quorate-chaos --bins
 
 # Other builds export ARCH too, so only the command line's counts.
 CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --print-architecture),$(ARCH)))
@@ -61,7 +54,7 @@ VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 SHIPPED = $(FEATURES) -p quorate -p quorate-chaos -p quorate-demo --bins
 dist: setup-dist ## Pack a tarball and a Debian package, with install.sh and checksums, into dist/ of the target directory; ARCH=arm64 cross-builds them
 ifeq ($(CROSS),)
-	$(call cargo,build) --release $(PROFILED) $(SHIPPED)
+	$(call cargo,build) --release $(SHIPPED)
 	packaging/package $(BUILT) $(DIST)
 else ifeq ($(CROSS),arm64)
 	packaging/cross $(call cargo,build) --release $(SHIPPED)
@@ -70,11 +63,9 @@ else
 	$(error ARCH=$(ARCH): only arm64 can be cross-built)
 endif
 
-# The builds are sub-makes, because only a make that starts after `pgo` sees its profile.
 release: START := $(shell git rev-parse HEAD 2>/dev/null)
-release: ## The files to publish, checked, in publish/ of the target directory; ARCHES='amd64 arm64' for both (on x86-64, `make pgo` first)
+release: ## The files to publish, checked, in publish/ of the target directory; ARCHES='amd64 arm64' for both
 	@[ -n "$(START)" ] && [ -z "$$(git status --porcelain)" ] || { echo 'make release: a release is built from a commit; commit your changes first' >&2; exit 1; }
-	if [ "$$(uname -m)" = x86_64 ] && [ ! -e $(PGO)/use.toml ]; then $(MAKE) pgo; fi
 	rm -rf $(TARGET)/publish $(TARGET)/publish.part
 	for arch in $(or $(ARCHES),$$(dpkg --print-architecture)); do $(MAKE) dist ARCH=$$arch DIST=$(TARGET)/publish.part || exit; done
 	@[ "$$(git rev-parse HEAD; git status --porcelain)" = $(START) ] || { echo 'make release: the clone changed during the build; run it again' >&2; exit 1; }
@@ -86,7 +77,7 @@ image: setup-dist build ## Pack quorate as a container image, for the federation
 
 # The simulators and the store's test rigs, optimised.
 rigs: setup-build
-	$(call cargo,build) --release $(PROFILED) $(FEATURES) -p quorate-rigs --bins
+	$(call cargo,build) --release $(FEATURES) -p quorate-rigs --bins
 
 # All programs, built quickly for the tests.
 programs: setup rocksdb

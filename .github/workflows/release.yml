@@ -34,22 +34,14 @@ jobs:
     needs: check
     runs-on: ubuntu-24.04
     timeout-minutes: 360
-    # On Debian 12, so that the programs ask for no newer C library than that has. `make pgo` runs a cluster, which needs the privileges.
-    # It needs the host's cgroups too: the root of a container's own has processes, so it cannot pass controllers on to pods.
-    container:
-      image: rust:1.100-bookworm
-      options: --privileged --cgroupns host --init --volume /tmp
+    # On Debian 12, so that the programs ask for no newer C library than that has.
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - name: Let git read a clone that the runner's user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The training of `make pgo` needs kubectl, which tests/tool compiles.
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/peers/go.mod
-          cache: false
       - run: make release ARCHES='amd64 arm64'
       - uses: actions/upload-artifact@v4
         with:

@@ -4,7 +4,7 @@ TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
 IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 
 tools: setup
-	$(call cargo,build) --release $(PROFILED) --workspace --bins --examples
+	$(call cargo,build) --release --workspace --bins --examples
 
 # Long tests
 
@@ -24,7 +24,7 @@ simulation-control-plane-long: rigs
 
 # The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
 seeded-bugs: setup
-	$(call cargo,test) --release $(PROFILED) $(FEATURES) -p quorate-rigs --features quorate-rigs/seeded-bugs --test seeded_bugs
+	$(call cargo,test) --release $(FEATURES) -p quorate-rigs --features quorate-rigs/seeded-bugs --test seeded_bugs
 
 store-faults-long: root build rigs
 	$(BUILT)/quorate-rigs run --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),60)) --seed $(or $(SEED),$$RANDOM)
@@ -204,7 +204,7 @@ cost: setup-build
 	@bench/cost/run $(COMMIT)
 
 bench: root tools
-	CARGO="$(CARGO) $(PROFILED)" bench/run $(if $(PEER),--peer)
+	CARGO="$(CARGO)" bench/run $(if $(PEER),--peer)
 
 bench-api: root tools
 	bench/api $(TARGET)/bench-api.md
@@ -265,7 +265,7 @@ bench-node: root build
 	tests/node/run figures $(BUILT)/quorate
 
 bench-store: root tools
-	CARGO="$(CARGO) $(PROFILED)" bench/store $(TARGET)/bench-store.md
+	CARGO="$(CARGO)" bench/store $(TARGET)/bench-store.md
 
 bench-karmada: root build
 	tests/peers/karmada/build
