@@ -65,6 +65,8 @@ pub(crate) struct Retrying {
     /// Since the back-off was last reset.
     attempts: u32,
     attempt_started: Instant,
+    /// The last failure was 410 Gone.
+    has_expired: bool,
     /// When the server last ended the watch, unless an event has come since.
     last_end: Option<Instant>,
     /// To wait before the next step, so that the consumer learns of a failure first.
@@ -82,6 +84,7 @@ impl Retrying {
             state: State::Start,
             attempts: 0,
             attempt_started: env.clock.now(),
+            has_expired: false,
             last_end: None,
             delay: None,
             env: env.clone(),
@@ -97,10 +100,7 @@ impl Retrying {
 
             match self.step().await {
                 Step::Event(event) => {
-                    // A remote server that lists but refuses to watch must not be listed ten times a second.
-                    if !matches!(event, Event::Init) && !self.source.is_remote() {
-                        self.attempts = 0;
-                    }
+                    self.note_progress(&event);
                     self.last_end = None;
                     return Ok(event);
                 }
@@ -108,6 +108,21 @@ impl Retrying {
                 Step::Advanced => {}
                 Step::Failed(failure) => return Err(self.fail(failure).await),
             }
+        }
+    }
+
+    fn note_progress(&mut self, event: &Event<Bytes>) {
+        // A remote server that lists but refuses to watch must not be listed ten times a second.
+        if self.source.is_remote() {
+            return;
+        }
+
+        match event {
+            Event::Init => {}
+            // An overloaded server's lists expire before their watches start. If a list reset the back-off, by its
+            // success or by its duration, the clients would keep that server overloaded.
+            Event::InitApply(_) | Event::InitDone if self.has_expired => self.attempt_started = self.env.clock.now(),
+            Event::InitApply(_) | Event::InitDone | Event::Apply(_) | Event::Delete(_) => self.attempts = 0,
         }
     }
 
@@ -158,6 +173,7 @@ impl Retrying {
     /// Reports the failure, and schedules the next attempt.
     async fn fail(&mut self, failure: Failure) -> Failure {
         self.health.fail(&failure, self.env.clock.now());
+        self.has_expired = failure.is_expired();
         if (self.relist_if)(&failure) {
             self.state = State::Start;
         }

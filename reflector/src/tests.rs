@@ -112,6 +112,19 @@ async fn a_list_and_a_watch_wait_for_the_retry_after_of_a_429() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lists_that_expire_before_their_watches_get_rarer() {
+    let (_, listed) = list(json!({"resourceVersion": "3"}), json!([]));
+    let (_, expired) = watch(&[("ERROR", json!({"code": 410}))]);
+    let (client, seen) = client::tests::served(&[(200, "", listed.as_str()), (200, "", expired.as_str())].repeat(4));
+    let retry = Retry { jitter: 0.0, ..Retry::between(Duration::from_secs(1), Duration::from_secs(30)) };
+
+    assert_eq!(config_maps(client.kube()).retry(retry).results::<Value>().take(12).count().await, 12);
+
+    let lists: Vec<u64> = seen().iter().step_by(2).map(|seen| seen.at.as_secs()).collect();
+    assert_eq!(lists, [0, 1, 3, 7]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn progress_counts_an_event_once_the_next_is_asked_for() {
     let (_, listed) = list(json!({"resourceVersion": "3"}), json!([object("a", 1)]));
     let modified = format!("{{\"type\":\"MODIFIED\",\"object\":{}}}\n", object("a", 4));
