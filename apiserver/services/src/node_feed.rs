@@ -74,9 +74,9 @@ pub(crate) fn handle(feeds: &Arc<NodeFeeds>, call: &mut Call) -> Result<Response
     let take_share = |node| feeds.node_shares.try_acquire(node).ok_or_else(too_many);
     let share = call.identity.node_name().map(take_share).transpose()?;
     let feed = if info.resource == NETWORK {
-        Feed::running(&feeds.network, &server, network::Network::default)
+        Feed::running::<network::Network>(&feeds.network, &server)
     } else {
-        Feed::running(&feeds.peers, &server, peers::Peers::default)
+        Feed::running::<peers::Peers>(&feeds.peers, &server)
     };
     let revoked: Revoked = call.parts.extensions.remove().unwrap_or_default();
     let bookmarks = Bookmarks::of(&call.identity.user);

@@ -95,6 +95,26 @@ async fn a_node_gets_no_snapshot_from_another_member_that_has_the_same_content()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_gets_no_snapshot_for_changes_from_before_the_first_subscriber() {
+    let worlds = [World::new().await, World::new().await];
+    let node = async |world: &World, name: &str| {
+        world.post("/api/v1/nodes", &json!({"metadata": {"name": name}})).await.expect(201);
+    };
+    node(&worlds[0], "one").await;
+    let (before, _) = Subscriber::open(&worlds[0], "").await.next().await;
+    for name in ["one", "two"] {
+        node(&worlds[1], name).await;
+    }
+
+    let mut returned = Subscriber::open(&worlds[1], before["cursor"].as_str().unwrap()).await;
+    let (header, lines) = returned.next().await;
+    assert_eq!((header["reset"] == true, lines.last().unwrap().as_str()), (false, r#"+nodes "two""#));
+
+    node(&worlds[1], "three").await;
+    assert_eq!(returned.next().await.1, [r#"+nodes "three""#]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_nodes_that_cannot_resume_wait_for_each_other_s_snapshots() {
     let world = World::new().await;
     let clock = &world.server.env().clock;

@@ -9,12 +9,12 @@ use futures::future::select_all;
 use parking_lot::Mutex;
 use quorate_api::status::Status;
 use quorate_apiserver_server::server::Server;
-use quorate_apiserver_storage::{Home, Stored};
+use quorate_apiserver_storage::{Home, Stored, read_status};
 use quorate_env::clock::Instant;
-use quorate_raft_store::{Batch, Change, Revision, Scan, WatchRange, Watcher};
+use quorate_raft_store::{Change, Consistency, Event, Revision, Scan, WatchRange, Watcher};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::journal::{self, Content, Cursor, Journal, Revisions};
+use super::journal::{self, Content, Cursor, Frame, Journal, Revisions};
 
 /// For each subscriber: how long changes are gathered before a frame, and how long the next frame waits at least. A
 /// delivery costs about 40 µs, so frames never take all of a processor.
@@ -29,9 +29,12 @@ const WAITING_MAX: usize = 1024;
 const PROGRESS_POLL: Duration = Duration::from_millis(5);
 /// A follower that has no subscriber at one of these intervals ends.
 const IDLE_CHECK: Duration = Duration::from_mins(10);
+/// A journal begins this many revisions in the past. After a restart, nodes come with the content from before it, and
+/// a snapshot for each of them would cost the square of their number.
+const LOOKBACK: u64 = 5_000;
 
 /// What a feed shows of the store. A source is a resource, by its plural.
-pub(super) trait Projection: Send + 'static {
+pub(super) trait Projection: Default + Send + 'static {
     /// Groups and plurals.
     const SOURCES: &'static [(&'static str, &'static str)];
 
@@ -53,11 +56,7 @@ pub(super) struct Feed {
 
 impl Feed {
     /// The feed in `slot`, started now if it is not running.
-    pub(super) fn running<P: Projection>(
-        slot: &Mutex<Option<Arc<Self>>>,
-        server: &Server,
-        new: fn() -> P,
-    ) -> Arc<Self> {
+    pub(super) fn running<P: Projection>(slot: &Mutex<Option<Arc<Self>>>, server: &Server) -> Arc<Self> {
         let mut slot = slot.lock();
         if let Some(feed) = slot.as_ref().filter(|feed| !feed.waiters.is_closed()) {
             return Arc::clone(feed);
@@ -65,7 +64,7 @@ impl Feed {
         let (publisher, journal) = watch::channel(Journal::default());
         let (waiters, inbox) = mpsc::channel(WAITING_MAX);
         let (content, revisions) = Default::default();
-        let follower = Follower { server: server.clone(), projection: new(), content, revisions, publisher };
+        let follower = Follower { server: server.clone(), projection: P::default(), content, revisions, publisher };
         server.requests().spawn_until_cancelled("node-feed-follower", async move {
             if let Err(status) = Box::pin(follower.run(inbox)).await {
                 tracing::debug!(%status, "a feed of the nodes ended; its next subscriber starts it again");
@@ -97,15 +96,19 @@ struct Follower<P> {
 impl<P: Projection> Follower<P> {
     async fn run(mut self, mut inbox: mpsc::Receiver<Waiter>) -> Result<(), Status> {
         let clock = self.server.env().clock.clone();
-        let mut watchers = Vec::new();
-        for (group, plural) in P::SOURCES {
-            watchers.push(self.load(&Home::new(group, plural), plural).await?);
-        }
-        self.projection.settle(&mut self.content);
-        self.content.take_changes();
-        // An empty frame, from which the nodes that have this content already resume.
-        self.publish().await?;
-        self.take_snapshot().await?;
+        let reached = match self.begin(LOOKBACK).await {
+            Ok(reached) => reached,
+            Err(status) => {
+                tracing::debug!(%status, "a feed of the nodes cannot read the store's history, and begins without it");
+                (self.projection, self.content) = Default::default();
+                self.publisher.send_replace(Journal::default());
+                self.begin(0).await?
+            }
+        };
+        let watch =
+            |(group, plural): &(&str, &str)| self.server.storage().watch(range(&Home::new(group, plural)), reached);
+        let mut watchers = P::SOURCES.iter().map(watch).collect::<Result<Vec<_>, _>>()?;
+
         let mut waiters: Vec<Waiter> = Vec::new();
         let (mut since, mut sent_at, mut idle_at) = (None::<Instant>, clock.now(), clock.now() + IDLE_CHECK);
         loop {
@@ -135,7 +138,11 @@ impl<P: Projection> Follower<P> {
             tokio::select! {
                 (batch, index) = next.map(|(batch, index, _others)| (batch, index)) => {
                     let (group, plural) = P::SOURCES[index];
-                    self.absorb(&Home::new(group, plural), plural, &batch.map_err(Status::internal)?);
+                    let (home, batch) = (Home::new(group, plural), batch.map_err(Status::internal)?);
+                    for event in &batch.events {
+                        self.absorb(&home, plural, event);
+                    }
+                    self.revisions.insert(plural, batch.revision.0);
                 }
                 Some(waiter) = inbox.recv() => waiters.push(waiter),
                 () = clock.sleep_until(wake) => {}
@@ -143,12 +150,31 @@ impl<P: Projection> Follower<P> {
         }
     }
 
-    async fn load(&mut self, home: &Home, source: &'static str) -> Result<Watcher, Status> {
+    /// Fills the journal with the changes of the last `lookback` revisions, and returns the revision that it reflects.
+    async fn begin(&mut self, lookback: u64) -> Result<Revision, Status> {
+        let store = self.server.storage().store().clone();
+        let head = store.confirm(Consistency::Local).await.map_err(read_status)?;
+        let first = Revision(head.0.saturating_sub(lookback).max(1)).max(store.compacted()).min(head);
+
+        for (group, plural) in P::SOURCES {
+            self.load(&Home::new(group, plural), plural, first).await?;
+        }
+        self.projection.settle(&mut self.content);
+        self.content.take_changes();
+
+        let reached = self.replay(first, head).await?;
+        // The nodes that have the newest content resume from this frame, even if it is empty.
+        self.revisions = Self::all_at(reached);
+        self.push_frame().await?;
+        self.take_snapshot().await?;
+        Ok(reached)
+    }
+
+    async fn load(&mut self, home: &Home, source: &'static str, revision: Revision) -> Result<(), Status> {
         let (start, end) = home.range("");
-        // All sources at one revision: the earlier the content, the more nodes still have it after a restart.
-        let revision = self.revisions.values().next().copied().map(Revision);
-        let mut scan = Scan { start: start.clone(), end: end.clone(), revision };
-        loop {
+        let mut rest = Some(Scan { start, end, revision: Some(revision) });
+
+        while let Some(scan) = rest {
             let (objects, scanned) = self.server.storage().sweep(scan).await?;
             for object in objects {
                 match object {
@@ -156,25 +182,50 @@ impl<P: Projection> Follower<P> {
                     Err(error) => tracing::error!(%error, "the nodes' feed leaves an object out"),
                 }
             }
-            let Some(rest) = scanned.rest else {
-                self.revisions.insert(source, scanned.revision.0);
-                return self.server.storage().watch(WatchRange { start, end }, scanned.revision);
-            };
-            scan = rest;
+            rest = scanned.rest;
         }
+        Ok(())
     }
 
-    fn absorb(&mut self, home: &Home, source: &'static str, batch: &Batch) {
-        for event in &batch.events {
-            match &event.change {
-                Change::Put(kv) => match Stored::open(kv) {
-                    Ok(stored) => self.apply(home, source, &event.key, Some(&stored)),
-                    Err(error) => tracing::error!(%error, "the nodes' feed keeps an object's last version"),
-                },
-                Change::Delete => self.apply(home, source, &event.key, None),
+    /// One watcher serves all sources, so that the content changes in the order in which the nodes saw it change.
+    async fn replay(&mut self, after: Revision, until: Revision) -> Result<Revision, Status> {
+        let homes = P::SOURCES.iter().map(|(group, plural)| (Home::new(group, plural), *plural));
+        let sources: Vec<_> = homes.map(|(home, source)| (range(&home), home, source)).collect();
+        let start = sources.iter().map(|(range, ..)| range.start.clone()).min().unwrap_or_default();
+        let end = sources.iter().map(|(range, ..)| range.end.clone()).max().unwrap_or_default();
+        let mut watcher = self.server.storage().watch(WatchRange { start, end }, after)?;
+
+        while watcher.progress() < until {
+            // Changes outside its range advance a watcher without waking it.
+            let Ok(batch) = self.server.env().clock.timeout(PROGRESS_POLL, watcher.next()).await else { continue };
+            let batch = batch.map_err(Status::internal)?;
+            for event in &batch.events {
+                if let Some((_, home, source)) = sources.iter().find(|(range, ..)| range.contains(&event.key)) {
+                    self.absorb(home, source, event);
+                }
+            }
+
+            // Most nodes lack only the last few changes, and should not get all the others with them.
+            if self.content.is_due {
+                self.revisions = Self::all_at(batch.revision);
+                self.push_frame().await?;
             }
         }
-        self.revisions.insert(source, batch.revision.0);
+        Ok(watcher.progress())
+    }
+
+    fn all_at(revision: Revision) -> Revisions {
+        P::SOURCES.iter().map(|(_, source)| (*source, revision.0)).collect()
+    }
+
+    fn absorb(&mut self, home: &Home, source: &'static str, event: &Event) {
+        match &event.change {
+            Change::Put(kv) => match Stored::open(kv) {
+                Ok(stored) => self.apply(home, source, &event.key, Some(&stored)),
+                Err(error) => tracing::error!(%error, "the nodes' feed keeps an object's last version"),
+            },
+            Change::Delete => self.apply(home, source, &event.key, None),
+        }
     }
 
     fn apply(&mut self, home: &Home, source: &'static str, key: &[u8], object: Option<&Stored>) {
@@ -182,11 +233,18 @@ impl<P: Projection> Follower<P> {
         self.projection.apply(source, key, &name, object, &mut self.content);
     }
 
-    async fn publish(&mut self) -> Result<(), Status> {
+    async fn push_frame(&mut self) -> Result<(), Status> {
         self.projection.settle(&mut self.content);
-        let cursor = self.content.cursor();
-        let frame = encode(cursor, false, self.content.take_changes(), self.revisions.clone()).await?;
-        self.publisher.send_modify(|journal| journal.push(cursor, frame, &self.revisions));
+        let (lines, from) = self.content.take_changes();
+        let to = self.content.cursor();
+        let encoded = encode(to, false, lines, self.revisions.clone()).await?;
+
+        self.publisher.send_modify(|journal| journal.push(Frame { from, to, encoded }, &self.revisions));
+        Ok(())
+    }
+
+    async fn publish(&mut self) -> Result<(), Status> {
+        self.push_frame().await?;
 
         let needs_snapshot = self.publisher.borrow().needs_snapshot();
         if needs_snapshot { self.take_snapshot().await } else { Ok(()) }
@@ -200,6 +258,11 @@ impl<P: Projection> Follower<P> {
         });
         Ok(())
     }
+}
+
+fn range(home: &Home) -> WatchRange {
+    let (start, end) = home.range("");
+    WatchRange { start, end }
 }
 
 /// Lines that are compressed on the runtime's own thread.

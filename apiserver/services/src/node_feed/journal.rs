@@ -61,6 +61,8 @@ pub(super) struct Content {
     lines: BTreeMap<Bytes, Bytes>,
     unsent: BTreeMap<Bytes, Bytes>,
     cursor: Cursor,
+    /// The content before each of the unsent changes.
+    passed: Vec<Cursor>,
     /// A frame is due even if no line has changed.
     pub(super) is_due: bool,
     /// Something other than a joining node has changed.
@@ -82,6 +84,7 @@ impl Content {
             // A slice of the store's key would keep its whole log entry alive.
             let (key, line) = (Bytes::copy_from_slice(key), Bytes::from(line));
             self.unsent.insert(key.clone(), line.clone());
+            self.passed.push(self.cursor);
             self.cursor.0 += hash(&line);
             self.cursor.0 -= self.lines.insert(key, line).map_or(0, |replaced| hash(&replaced));
             (self.is_due, self.is_urgent) = (true, true);
@@ -91,6 +94,7 @@ impl Content {
     /// `name` is `NAMESPACE/NAME` or `NAME`.
     pub(super) fn delete(&mut self, source: &str, key: &[u8], name: &str) {
         let Some((key, line)) = self.lines.remove_entry(key) else { return };
+        self.passed.push(self.cursor);
         self.cursor.0 -= hash(&line);
 
         let (namespace, name) = name.split_once('/').unwrap_or(("", name));
@@ -103,9 +107,10 @@ impl Content {
         self.cursor
     }
 
-    pub(super) fn take_changes(&mut self) -> Vec<Bytes> {
+    /// The changed lines, and every earlier content that they bring up to date.
+    pub(super) fn take_changes(&mut self) -> (Vec<Bytes>, Vec<Cursor>) {
         (self.is_due, self.is_urgent) = (false, false);
-        std::mem::take(&mut self.unsent).into_values().collect()
+        (std::mem::take(&mut self.unsent).into_values().collect(), std::mem::take(&mut self.passed))
     }
 
     pub(super) fn all(&self) -> Vec<Bytes> {
@@ -127,13 +132,21 @@ pub(super) fn encode(cursor: Cursor, reset: bool, lines: &[Bytes], revisions: &R
     Ok([&header[..], b"\n", &payload].concat().into())
 }
 
+#[derive(Debug)]
+pub(super) struct Frame {
+    /// The content before each of its changes. Members cut their frames at different moments, so a node may come with
+    /// any of these. A line holds a whole object, so it does no harm to a node that has that change already.
+    pub(super) from: Vec<Cursor>,
+    pub(super) to: Cursor,
+    pub(super) encoded: Bytes,
+}
+
 /// The latest snapshot, and the frames since the one before it.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// Of the newest frame.
     sequence: u64,
-    /// Each with the content that it leads to.
-    frames: VecDeque<(Cursor, Bytes)>,
+    frames: VecDeque<Frame>,
     bookmark: Bytes,
     snapshot: Bytes,
     snapshot_sequence: u64,
@@ -141,10 +154,10 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub(super) fn push(&mut self, cursor: Cursor, frame: Bytes, revisions: &Revisions) {
+    pub(super) fn push(&mut self, frame: Frame, revisions: &Revisions) {
         self.sequence += 1;
-        self.bytes_since_snapshot += frame.len();
-        self.frames.push_back((cursor, frame));
+        self.bytes_since_snapshot += frame.encoded.len();
+        self.frames.push_back(frame);
         self.bookmark = format!("{}\n", serde_json::json!({"current": true, "revisions": revisions})).into();
     }
 
@@ -165,17 +178,19 @@ impl Journal {
         (self.snapshot, self.snapshot_sequence, self.bytes_since_snapshot) = (snapshot, self.sequence, 0);
     }
 
-    /// The number of the latest frame that leads to this content.
+    /// The number of the latest frame that a node with this content does not need.
     pub(super) fn find(&self, cursor: Cursor) -> Option<u64> {
-        let mut numbered = self.frames.iter().rev().zip((0..=self.sequence).rev());
-        numbered.find(|((content, _), _)| *content == cursor).map(|(_, sequence)| sequence)
+        let mut numbered = self.frames.iter().rev().zip((1..=self.sequence).rev());
+        numbered.find_map(|(frame, sequence)| {
+            if frame.to == cursor { Some(sequence) } else { frame.from.contains(&cursor).then_some(sequence - 1) }
+        })
     }
 
     /// What brings a node from the frame `sent` to the newest one, to which `sent` is moved.
     pub(super) fn after(&self, sent: &mut Option<u64>) -> Vec<Bytes> {
         let since = |sequence: u64| {
             let missed = usize::try_from(self.sequence.checked_sub(sequence)?).ok()?;
-            Some(self.frames.range(self.frames.len().checked_sub(missed)?..).map(|(_, frame)| frame.clone()))
+            Some(self.frames.range(self.frames.len().checked_sub(missed)?..).map(|frame| frame.encoded.clone()))
         };
 
         match sent.replace(self.sequence).and_then(since) {
@@ -195,14 +210,14 @@ mod tests {
     fn only_changed_content_is_sent() {
         let mut content = Content::default();
         content.put("nodes", b"k", b"1");
-        assert_eq!(content.take_changes(), ["+nodes 1\n"]);
+        assert_eq!(content.take_changes().0, ["+nodes 1\n"]);
         content.put("nodes", b"k", b"1");
         content.delete("nodes", b"other", "other");
         assert!(!content.is_due);
         content.put("nodes", b"k", b"2");
         content.delete("nodes", b"k", "a/b");
         let gone = r#"-nodes {"metadata":{"name":"b","namespace":"a"}}"#;
-        assert_eq!((content.take_changes(), content.all()), (vec![format!("{gone}\n").into()], vec![]));
+        assert_eq!((content.take_changes().0, content.all()), (vec![format!("{gone}\n").into()], vec![]));
     }
 
     #[test]
@@ -225,7 +240,7 @@ mod tests {
         let mut journal = Journal::default();
         for step in ["1", "2", "S2", "3", "4", "5", "S5", "4", "6"] {
             match Cursor::parse(&format!("7.{step}")) {
-                Some(cursor) => journal.push(cursor, step.into(), &Revisions::new()),
+                Some(to) => journal.push(Frame { from: Vec::new(), to, encoded: step.into() }, &Revisions::new()),
                 None => journal.replace_snapshot(step.into()),
             }
         }
@@ -238,5 +253,23 @@ mod tests {
         };
         assert_eq!(["7.6", "7.4", "7.5", "7.3"].map(after), ["", "6", "46", "4546"]);
         assert_eq!(["7.2", "7.7", "8.4", ""].map(after), ["S546"; 4]);
+    }
+
+    #[test]
+    fn a_node_resumes_from_any_content_that_a_frame_has_passed() {
+        let mut content = Content::default();
+        let mut cursors = Vec::new();
+        for key in [b"a", b"b", b"c"] {
+            content.put("nodes", key, key);
+            cursors.push(content.cursor());
+        }
+
+        let mut journal = Journal::default();
+        let (_, from) = content.take_changes();
+        journal.push(Frame { from, to: content.cursor(), encoded: "frame".into() }, &Revisions::new());
+        journal.replace_snapshot("snapshot".into());
+
+        let needed = |cursor| journal.after(&mut journal.find(cursor)).concat();
+        assert_eq!(cursors.into_iter().map(needed).collect::<Vec<_>>(), [&b"frame"[..], b"frame", b""]);
     }
 }
