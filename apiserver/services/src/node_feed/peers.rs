@@ -2,7 +2,7 @@
 //!
 //! A pod that was shown once stays until it is deleted, because a node may still have the policy that selected it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_api::quorate::network::SOURCE_CLUSTER_LABEL;
@@ -19,14 +19,24 @@ const PODS: &str = "pods";
 type Labels = BTreeMap<String, String>;
 
 /// Pods outside a policy's own namespace.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, Debug)]
 struct Reach {
     namespaces: LabelSelector,
     pods: LabelSelector,
 }
 
+impl Reach {
+    /// Selectors have no order of their own.
+    fn key(&self) -> String {
+        format!("{self:?}")
+    }
+
+    fn includes(&self, namespace: Option<&Labels>) -> bool {
+        namespace.is_none_or(|labels| self.namespaces.matches(labels))
+    }
+}
+
 struct Unselected {
-    namespace: String,
     labels: Labels,
     object: Vec<u8>,
 }
@@ -35,12 +45,15 @@ struct Unselected {
 pub(super) struct Peers {
     /// By namespace and name.
     policies: BTreeMap<String, BTreeMap<String, Vec<Reach>>>,
-    /// Those of all policies, each once.
-    reaches: Vec<Reach>,
+    /// Those of all policies, each once, with the number of its uses.
+    reaches: BTreeMap<String, (Reach, usize)>,
     namespaces: BTreeMap<String, Labels>,
-    unselected: BTreeMap<Bytes, Unselected>,
-    /// A policy or a namespace has changed since the unselected pods were last checked.
-    may_select_more: bool,
+    /// By namespace and key in the store.
+    unselected: BTreeMap<String, BTreeMap<Bytes, Unselected>>,
+    /// Since the last frame: the namespaces whose labels or policies have changed.
+    changed_namespaces: BTreeSet<String>,
+    /// Since the last frame: the keys of the reaches that no policy had before.
+    new_reaches: BTreeSet<String>,
 }
 
 impl Projection for Peers {
@@ -52,52 +65,84 @@ impl Projection for Peers {
             PODS => return self.apply_pod(key, name, object, content),
             "namespaces" => match object.map(labels) {
                 Some(labels) if self.namespaces.get(name) == Some(&labels) => return,
-                Some(labels) => drop(self.namespaces.insert(name.to_owned(), labels)),
+                Some(labels) => {
+                    self.namespaces.insert(name.to_owned(), labels);
+                    self.changed_namespaces.insert(name.to_owned());
+                }
                 None => return drop(self.namespaces.remove(name)),
             },
             _ => self.apply_policy(name, object.map(|stored| stored.body_as().unwrap_or_default())),
         }
         // Nodes wait for the frame that reflects a policy, also if it selects no further pod.
-        (self.may_select_more, content.is_due, content.is_urgent) = (true, true, true);
+        (content.is_due, content.is_urgent) = (true, true);
     }
 
     fn settle(&mut self, content: &mut Content) {
-        if !std::mem::take(&mut self.may_select_more) {
-            return;
-        }
-        self.reaches.clear();
-        for reach in self.policies.values().flat_map(BTreeMap::values).flatten() {
-            if !self.reaches.contains(reach) {
-                self.reaches.push(reach.clone());
+        for namespace in self.take_affected() {
+            let Some(mut pods) = self.unselected.remove(&namespace) else { continue };
+            for (key, pod) in pods.extract_if(.., |_, pod| self.selects(&namespace, &pod.labels)) {
+                content.put(PODS, &key, &pod.object);
+            }
+            if !pods.is_empty() {
+                self.unselected.insert(namespace, pods);
             }
         }
-        let mut unselected = std::mem::take(&mut self.unselected);
-        unselected.retain(|key, pod| {
-            let is_selected = self.selects(&pod.namespace, &pod.labels);
-            if is_selected {
-                content.put(PODS, key, &pod.object);
-            }
-            !is_selected
-        });
-        self.unselected = unselected;
     }
 }
 
 impl Peers {
+    /// The namespaces in which the changes since the last frame may select further pods.
+    fn take_affected(&mut self) -> BTreeSet<String> {
+        let mut affected = std::mem::take(&mut self.changed_namespaces);
+
+        for key in std::mem::take(&mut self.new_reaches) {
+            let Some((reach, _)) = self.reaches.get(&key) else { continue };
+            let included = self.unselected.iter().filter(|(name, _)| reach.includes(self.namespaces.get(*name)));
+            let selected = included.filter(|(_, pods)| pods.values().any(|pod| reach.pods.matches(&pod.labels)));
+            affected.extend(selected.map(|(name, _)| name.clone()));
+        }
+        affected
+    }
+
     fn apply_policy(&mut self, name: &str, policy: Option<Value>) {
         let (namespace, name) = name.split_once('/').unwrap_or_default();
+        let new = policy.map(|policy| reaches(&policy["spec"]));
+        for reach in new.iter().flatten() {
+            let (_, uses) = self.reaches.entry(reach.key()).or_insert_with_key(|key| {
+                self.new_reaches.insert(key.clone());
+                (reach.clone(), 0)
+            });
+            *uses += 1;
+        }
+
         let own = self.policies.entry(namespace.to_owned()).or_default();
-        match policy {
-            Some(policy) => own.insert(name.to_owned(), reaches(&policy["spec"])),
+        let old = match new {
+            Some(new) => own.insert(name.to_owned(), new),
             None => own.remove(name),
         };
         if own.is_empty() {
             self.policies.remove(namespace);
         }
+        self.changed_namespaces.insert(namespace.to_owned());
+
+        for key in old.iter().flatten().map(Reach::key) {
+            let Some((_, uses)) = self.reaches.get_mut(&key) else { continue };
+            *uses -= 1;
+            if *uses == 0 {
+                self.reaches.remove(&key);
+            }
+        }
     }
 
     fn apply_pod(&mut self, key: &[u8], name: &str, pod: Option<&Stored>, content: &mut Content) {
-        self.unselected.remove(key);
+        let (namespace, _) = name.split_once('/').unwrap_or_default();
+        if let Some(pods) = self.unselected.get_mut(namespace)
+            && pods.remove(key).is_some()
+            && pods.is_empty()
+        {
+            self.unselected.remove(namespace);
+        }
+
         let Some(pod) = pod.filter(|pod| pod.field("spec.nodeName") != Some("")) else {
             return content.delete(PODS, key, name);
         };
@@ -105,18 +150,19 @@ impl Peers {
             Ok(object) => object,
             Err(error) => return tracing::error!(%error, pod = name, "the nodes' feed keeps a pod's last version"),
         };
-        let (namespace, labels) = (name.split('/').next().unwrap_or_default().to_owned(), labels(pod));
-        if content.has(key) || self.selects(&namespace, &labels) {
+        let labels = labels(pod);
+        if content.has(key) || self.selects(namespace, &labels) {
             content.put(PODS, key, &object);
         } else {
-            self.unselected.insert(Bytes::copy_from_slice(key), Unselected { namespace, labels, object });
+            let pods = self.unselected.entry(namespace.to_owned()).or_default();
+            pods.insert(Bytes::copy_from_slice(key), Unselected { labels, object });
         }
     }
 
     fn selects(&self, namespace: &str, labels: &Labels) -> bool {
         let own = self.namespaces.get(namespace);
-        let reaches = |reach: &Reach| reach.pods.matches(labels) && own.is_none_or(|own| reach.namespaces.matches(own));
-        self.policies.contains_key(namespace) || self.reaches.iter().any(reaches)
+        let reaches = |(reach, _): &(Reach, usize)| reach.pods.matches(labels) && reach.includes(own);
+        self.policies.contains_key(namespace) || self.reaches.values().any(reaches)
     }
 }
 
@@ -162,7 +208,7 @@ mod tests {
 
     fn selected(spec: &Value) -> [bool; 4] {
         let label = |key: &str, value: &str| Labels::from([(key.to_owned(), value.to_owned())]);
-        let mut peers = Peers { may_select_more: true, ..Peers::default() };
+        let mut peers = Peers::default();
         peers.namespaces.extend(["own", "a", "b"].map(|name| (name.to_owned(), label("name", name))));
         peers.apply_policy("own/policy", Some(json!({"spec": spec})));
         peers.settle(&mut Content::default());
@@ -183,5 +229,31 @@ mod tests {
         );
         assert_eq!(selected(&json!({"egress": [{"ports": [{"port": 53}]}]})), [true, false, false, false]);
         assert_eq!(selected(&json!({"egress": [{"ports": [{"port": "dns"}]}]})), [true; 4]);
+    }
+
+    #[test]
+    fn a_policy_rechecks_only_the_namespaces_in_which_it_selects_more() {
+        let mut peers = Peers::default();
+        for name in (0..100).map(|number| number.to_string()) {
+            let pod = Unselected { labels: Labels::new(), object: name.clone().into_bytes() };
+            peers.namespaces.insert(name.clone(), Labels::from([("name".to_owned(), name.clone())]));
+            peers.unselected.insert(name.clone(), [(Bytes::from(name), pod)].into());
+        }
+        let peer = json!({"namespaceSelector": {"matchLabels": {"name": "7"}}});
+        let policy = json!({"spec": {"ingress": [{"from": [peer]}]}});
+
+        for (name, expected) in [("1/first", &["1", "7"][..]), ("2/same", &["2"])] {
+            peers.apply_policy(name, Some(policy.clone()));
+            assert_eq!(Vec::from_iter(peers.take_affected()), expected);
+        }
+        for (name, is_selected) in [("1/first", true), ("2/same", false)] {
+            peers.apply_policy(name, None);
+            assert_eq!(peers.selects("7", &Labels::new()), is_selected);
+        }
+
+        let mut content = Content::default();
+        peers.apply_policy("3/again", Some(policy));
+        peers.settle(&mut content);
+        assert_eq!((content.all(), peers.unselected.len()), (vec!["+pods 3\n".into(), "+pods 7\n".into()], 98));
     }
 }
