@@ -19,10 +19,16 @@ pub(crate) fn follow(name: &str, client: &kube::Client, env: &Env, scope: &Scope
     let watch = outage::long_watch(Watch::new(Api::<Node>::all(client.clone()), env), env);
     let events = watch.fields(&format!("metadata.name={name}")).lean().results();
     let name = name.to_owned();
+    let mut is_listed = false;
     let publish = events.for_each(move |event| {
         match event {
-            Ok(Event::Init) => drop(publisher.send_replace(None)),
-            Ok(event) => publish(event, |named| (named == name).then_some(&publisher)),
+            // The Node stays known during a list. Otherwise every node would also read it from a member that is slow to list.
+            Ok(Event::Init) => is_listed = false,
+            Ok(Event::InitDone) if !is_listed => drop(publisher.send_replace(None)),
+            Ok(event) => publish(event, |named| {
+                is_listed |= named == name;
+                (named == name).then_some(&publisher)
+            }),
             // The deletion of a Node revokes its agent's watches, perhaps before they have told of it.
             Err(failure) if failure.is_forbidden() => drop(publisher.send_replace(None)),
             Err(_) => {}

@@ -32,8 +32,9 @@ use tower::BoxError;
 use self::link::Link;
 use crate::connection::balancer::pool::Pool;
 
-/// A request waits for a connection for this long, and fails then.
+/// A request other than a watch waits for a connection for this long, and fails then.
 const CONNECTION_WAIT: Duration = Duration::from_secs(2);
+const UNREACHABLE: &str = "no member can be reached";
 /// A request without an answer for this long has the member probed.
 const SLOW: Duration = Duration::from_secs(1);
 /// They return together, or a node would send traffic to new pods that its policies do not know yet.
@@ -66,8 +67,8 @@ struct Uplink {
     members_digest: Mutex<Option<HeaderValue>>,
     /// The last list of members, by its digest.
     members: Mutex<Option<(HeaderValue, Bytes)>>,
-    /// Watches wait until then: the nodes that have lost their member together return with their heartbeats first, and
-    /// with the feeds, on which running pods depend.
+    /// Watches wait until then, since the nodes that have lost their member together need more time for them than for
+    /// their heartbeats. The feeds do not wait: running pods depend on them.
     watches_from: Mutex<Option<Instant>>,
 }
 
@@ -109,14 +110,13 @@ impl Uplink {
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Answer, BoxError> {
-        let mut link = self.usable_link().await?;
-        let watches_from = *self.watches_from.lock();
-        let is_feed = FEEDS.iter().any(|feed| request.uri().path().ends_with(feed));
-        let can_wait = link::is_watch(&request) && !is_feed;
-        if let Some(from) = watches_from.filter(|from| can_wait && *from > self.env.clock.now()) {
-            self.env.clock.sleep_until(from).await;
-            link = self.usable_link().await?;
-        }
+        let link = if link::is_watch(&request) {
+            let is_feed = FEEDS.iter().any(|feed| request.uri().path().ends_with(feed));
+            self.link_for_watch(is_feed).await?
+        } else {
+            self.env.clock.timeout(CONNECTION_WAIT, self.usable_link()).await.map_err(|_elapsed| UNREACHABLE)??
+        };
+
         let answer = self.doubting_after(SLOW, std::pin::pin!(link.send(request))).await;
         if answer.as_ref().map_or(true, |answer| answer.status() == http::StatusCode::SERVICE_UNAVAILABLE) {
             self.doubt.notify_one();
@@ -140,6 +140,20 @@ impl Uplink {
         answer.await
     }
 
+    /// A watch waits for as long as there is no connection. If it failed instead, its back-off would grow during an
+    /// outage, and keep it closed for up to a minute after the member's return.
+    async fn link_for_watch(&self, is_feed: bool) -> Result<Arc<Link>, BoxError> {
+        loop {
+            let link = self.usable_link().await?;
+            let watches_from = *self.watches_from.lock();
+            match watches_from.filter(|from| !is_feed && *from > self.env.clock.now()) {
+                Some(from) => self.env.clock.sleep_until(from).await,
+                None => return Ok(link),
+            }
+        }
+    }
+
+    /// The caller bounds the wait.
     async fn usable_link(&self) -> Result<Arc<Link>, BoxError> {
         let usable = |link: &Option<Arc<Link>>| link.clone().filter(|link| link.is_open());
         if let Some(link) = usable(&self.link.borrow()) {
@@ -147,9 +161,8 @@ impl Uplink {
         }
         self.doubt.notify_one();
         let mut links = self.link.subscribe();
-        let found = async { usable(&*links.wait_for(|link| usable(link).is_some()).await.ok()?) };
-        let found = self.env.clock.timeout(CONNECTION_WAIT, found).await;
-        found.ok().flatten().ok_or_else(|| "no member can be reached".into())
+        let found = links.wait_for(|link| usable(link).is_some()).await.ok().and_then(|link| link.clone());
+        found.ok_or_else(|| UNREACHABLE.into())
     }
 
     /// The node reads this list every few seconds, and the member is asked only when a probe has shown a change.

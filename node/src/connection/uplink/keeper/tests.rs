@@ -156,6 +156,10 @@ async fn after_the_loss_of_a_crowded_member_the_feeds_return_before_the_watches(
     assert!(rig.keeper.check().await);
 
     let uplink = &rig.keeper.uplink;
+    let now = uplink.env.clock.now();
+    let latest = now + rig.keeper.hurried().mul_f64(WATCHES_SPREAD);
+    assert!(uplink.watches_from.lock().replace(latest).is_some_and(|from| from <= latest));
+
     let watch = |path: &str| {
         uplink.send(http::Request::get(format!("{path}?watch=true")).body(kube::client::Body::empty()).unwrap())
     };
@@ -166,4 +170,45 @@ async fn after_the_loss_of_a_crowded_member_the_feeds_return_before_the_watches(
         answers = futures::future::try_join_all(feeds) => answers.map(|_| "feeds").unwrap(),
     };
     assert_eq!((first, rig.members[0].probes.load(Ordering::Relaxed)), ("feeds", 4));
+}
+
+#[tokio::test]
+async fn requests_do_not_hurry_the_nodes_of_a_lost_member_into_returning_together() {
+    let mut rig = Rig::connected(PAUSE_MAX, 1).await;
+    let (uplink, link) = (Arc::clone(&rig.keeper.uplink), rig.keeper.current().unwrap());
+    let (clock, hurried) = (&uplink.env.clock, rig.keeper.hurried());
+    tokio::time::pause();
+
+    let mut delays = Vec::new();
+    for _ in 0..100 {
+        uplink.link.send_replace(Some(Arc::clone(&link)));
+        let lost_at = clock.now() + 2 * hurried;
+        let lose = async {
+            clock.sleep_until(lost_at).await;
+            uplink.link.send_replace(None);
+            uplink.doubt.notify_one();
+        };
+        tokio::join!(rig.keeper.rest(true), lose);
+        delays.push(clock.now() - lost_at);
+    }
+
+    let early = delays.iter().filter(|delay| **delay < hurried / 2).count();
+    assert!((20..80).contains(&early), "{delays:?}");
+}
+
+#[tokio::test]
+async fn a_watch_outlasts_an_outage_and_other_requests_fail() {
+    let rig = Rig::connected(PROBE_PAUSE, 1).await;
+    let uplink = &rig.keeper.uplink;
+    let get = |path: &str| uplink.send(http::Request::get(path).body(kube::client::Body::empty()).unwrap());
+    let link = uplink.link.send_replace(None);
+
+    tokio::time::pause();
+    let mut watch = Box::pin(get("/api/v1/pods?watch=true"));
+    assert!(uplink.env.clock.timeout(Duration::from_mins(1), &mut watch).await.is_err());
+    assert_eq!(get("/api/v1/pods").await.err().unwrap().to_string(), "no member can be reached");
+    tokio::time::resume();
+
+    uplink.link.send_replace(link);
+    assert!(watch.await.unwrap().status().is_success());
 }
