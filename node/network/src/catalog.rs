@@ -176,6 +176,16 @@ impl Catalog {
         self.slices.values().filter(|entry| !entry.hints.is_empty()).map(|entry| &entry.slice.service)
     }
 
+    /// The Services that have an endpoint on one of these nodes, once for each such slice.
+    pub(crate) fn services_on(&self, nodes: &BTreeSet<String>) -> impl Iterator<Item = &ServiceKey> {
+        let is_there = |endpoint: &Endpoint| endpoint.node.as_ref().is_some_and(|node| nodes.contains(node));
+        let slices = self.slices.values().map(|entry| &entry.slice);
+
+        slices
+            .filter(move |slice| slice.groups.iter().flat_map(|group| &group.endpoints).any(is_there))
+            .map(|slice| &slice.service)
+    }
+
     fn put_service(&mut self, entry: ServiceEntry) -> BTreeSet<ServiceKey> {
         let key = entry.service.key.clone();
         if self.services.get(&key) == Some(&entry) {
@@ -319,5 +329,17 @@ mod tests {
         assert_eq!(names(&catalog, "10.0.0.1"), ["web"]);
         catalog.update(Change::ServiceGone(key("web")));
         assert!(names(&catalog, "10.0.0.1").is_empty() && catalog.by_address.is_empty());
+    }
+
+    #[test]
+    fn a_node_concerns_only_the_services_with_an_endpoint_on_it() {
+        let mut catalog = Catalog::default();
+        for name in (0..100).map(|number| number.to_string()) {
+            let on_own_node = Endpoint { node: Some(format!("node-{name}")), ..endpoint("10.0.0.1") };
+            catalog.update(Change::Slice(SliceSource::EndpointSlice, slice(&name, &name, [on_own_node]).into()));
+        }
+
+        let nodes = BTreeSet::from(["node-7".to_owned()]);
+        assert_eq!(catalog.services_on(&nodes).collect::<Vec<_>>(), [&key("7")]);
     }
 }

@@ -170,6 +170,7 @@ pub(crate) fn spawn(
         check_at: env.clock.now() + CHECK_EVERY,
         nodes: Nodes::default(),
         blocked: BTreeSet::new(),
+        avoided: BTreeSet::new(),
         lost_pods: (Vec::new(), env.clock.now()),
         loaded: false,
         missing: Source::ALL.into_iter().collect(),
@@ -229,6 +230,8 @@ struct Owner {
     nodes: Nodes,
     /// The other nodes that report that they forward nothing to their pods.
     blocked: BTreeSet<String>,
+    /// The nodes whose endpoints get no traffic: the blocked ones, and those that fail their probes.
+    avoided: BTreeSet<String>,
     /// The ranges to which connections are reset, and when they were written.
     lost_pods: (Vec<IpNet>, Instant),
     /// The last write has succeeded.
@@ -256,10 +259,7 @@ impl Owner {
                 () = scope.cancelled() => return,
                 () = sleep_until(&self.clock, due) => self.flush().await,
                 () = self.clock.sleep_until(self.check_at) => self.check().await,
-                Ok(()) = self.liveness.dead.changed() => {
-                    self.dirty.extend(self.setup.catalog.read().services().map(|service| service.key.clone()));
-                    self.flush_within(Duration::ZERO);
-                }
+                Ok(()) = self.liveness.dead.changed() => self.flush_within(Duration::ZERO),
                 command = inbox.recv() => {
                     // What the watches delivered before the command belongs before it.
                     for event in std::iter::from_fn(|| feed.try_recv().ok()).take(FEED_CAPACITY) {
@@ -364,6 +364,7 @@ impl Owner {
         if std::mem::take(&mut self.nodes_dirty) {
             self.take_nodes().await;
         }
+        self.take_avoided_nodes();
         let dirty = std::mem::take(&mut self.dirty);
         self.plan_services(&dirty);
         let written = match self.write().await {
@@ -407,13 +408,22 @@ impl Owner {
         }
     }
 
+    fn take_avoided_nodes(&mut self) {
+        let avoided = &*self.liveness.dead.borrow() | &self.blocked;
+        let changed = &avoided ^ &self.avoided;
+
+        if !changed.is_empty() {
+            self.dirty.extend(self.setup.catalog.read().services_on(&changed).cloned());
+            self.avoided = avoided;
+        }
+    }
+
     fn plan_services(&mut self, dirty: &BTreeSet<ServiceKey>) {
         let catalog = self.setup.catalog.read();
-        let dead = &*self.liveness.dead.borrow() | &self.blocked;
         let zone = self.nodes.zone(&self.setup.node);
         for table in &mut self.tables[..self.families] {
             for key in dirty {
-                table.plan(key, &catalog, zone, &dead);
+                table.plan(key, &catalog, zone, &self.avoided);
             }
         }
     }
@@ -585,12 +595,7 @@ impl Owner {
 
     fn take_blocked_nodes(&mut self) {
         let blocked = self.nodes.entries().filter(|entry| entry.blockage.as_deref() == Some(FORWARDING_BLOCKED));
-        let others = blocked.map(|entry| entry.node.name.clone()).filter(|name| *name != self.setup.node).collect();
-
-        if self.blocked != others {
-            self.blocked = others;
-            self.dirty.extend(self.setup.catalog.read().services().map(|service| service.key.clone()));
-        }
+        self.blocked = blocked.map(|entry| entry.node.name.clone()).filter(|name| *name != self.setup.node).collect();
     }
 
     async fn take_ipv6_range(&mut self) {
