@@ -57,7 +57,8 @@ fn find(root: &Path, path: &str) -> Option<Found> {
     if handle.metadata().ok()?.is_file() {
         return File::open(&opened).ok().map(Found::File);
     }
-    let mut entries: Vec<_> = std::fs::read_dir(&opened).ok()?.flatten().take(LISTED_MAX).collect();
+    let mut unlisted = std::fs::read_dir(&opened).ok()?.flatten();
+    let mut entries: Vec<_> = unlisted.by_ref().take(LISTED_MAX).collect();
     entries.sort_by_key(std::fs::DirEntry::file_name);
     let mut page = "<pre>\n".to_owned();
     for entry in entries {
@@ -66,6 +67,9 @@ fn find(root: &Path, path: &str) -> Option<Found> {
         let (link, text) =
             (utf8_percent_encode(&name, NON_ALPHANUMERIC), name.replace('&', "&amp;").replace('<', "&lt;"));
         writeln!(page, "<a href=\"{link}{slash}\">{text}{slash}</a>").ok()?;
+    }
+    if unlisted.next().is_some() {
+        writeln!(page, "This directory has more than {LISTED_MAX} entries; the others are not listed.").ok()?;
     }
     Some(Found::Listing(page + "</pre>\n"))
 }

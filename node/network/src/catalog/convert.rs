@@ -9,9 +9,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::{Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, Slice};
 
-/// Addresses of one slice that are remembered. Upstream's validation allows 1,000 in an EndpointSlice; an Endpoints
-/// object has no limit of its own.
-const MAX_ENDPOINTS_PER_GROUP: usize = 4096;
 /// How long ClientIP affinity lasts when the Service does not say.
 const DEFAULT_AFFINITY: Duration = Duration::from_secs(10_800);
 /// The label that ties an EndpointSlice to its service.
@@ -102,7 +99,7 @@ pub(crate) fn slice_from(object: &discovery::EndpointSlice) -> Option<Slice> {
         .iter()
         .flatten()
         .filter_map(|port| endpoint_port(port.name.as_ref(), port.protocol.as_deref(), port.port));
-    let endpoints = object.endpoints.iter().flatten().filter_map(slice_endpoint).take(MAX_ENDPOINTS_PER_GROUP);
+    let endpoints = object.endpoints.iter().flatten().filter_map(slice_endpoint);
     let group = Group { ports: ports.collect(), endpoints: endpoints.collect() };
     Some(Slice { key, service, groups: vec![group] })
 }
@@ -155,7 +152,7 @@ fn subset_group(subset: &core::EndpointSubset) -> Group {
             node: address.node_name.clone(),
         })
     });
-    Group { ports: ports.collect(), endpoints: endpoints.take(MAX_ENDPOINTS_PER_GROUP).collect() }
+    Group { ports: ports.collect(), endpoints: endpoints.collect() }
 }
 
 #[cfg(test)]
@@ -218,5 +215,15 @@ mod tests {
         let slice = slice_from_endpoints(&object).unwrap();
         let ports: Vec<_> = slice.groups.iter().map(|group| (group.ports[0].port, group.endpoints[0].ready)).collect();
         assert_eq!(ports, [(Some(5432), true), (Some(5433), false)]);
+    }
+
+    #[test]
+    fn every_address_of_a_large_endpoints_object_is_kept() {
+        let address = |number: u32| serde_json::json!({"ip": std::net::Ipv4Addr::from(number).to_string()});
+        let subset = serde_json::json!({"addresses": (1..=5000).map(address).collect::<Vec<_>>()});
+        let object = serde_json::json!({"metadata": {"namespace": "default", "name": "web"}, "subsets": [subset]});
+
+        let slice = slice_from_endpoints(&serde_json::from_value(object).unwrap()).unwrap();
+        assert_eq!(slice.groups[0].endpoints.len(), 5000);
     }
 }
