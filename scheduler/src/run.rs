@@ -352,11 +352,9 @@ impl Scheduler {
     fn learn(&mut self, change: Change) {
         match change {
             Change::Node(node) => {
-                let offers = self.view.node(&node.name).is_some_and(|state| state.node.offers_as(&node));
+                let turned = self.view.node(&node.name).map_or(FilterSet::ALL, |state| state.node.turned_by(&node));
                 self.view.put_node(*node);
-                if !offers {
-                    self.wake(FilterSet::ALL);
-                }
+                self.wake(turned);
             }
             Change::Pod(pod) => self.learn_pod(*pod),
             Change::Namespace(name, labels) => {

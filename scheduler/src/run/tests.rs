@@ -423,3 +423,23 @@ async fn a_node_is_counted_right_again_once_pods_of_the_largest_requests_have_le
     }
     stage.close().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_takes_fewer_pods_than_before_wakes_none() {
+    let mut stage = stage(client(|_| None));
+    stage.learn(pod("placed", "placed", "n", "1"));
+    for name in (0..10).map(|number| number.to_string()) {
+        stage.learn(pod(&name, &name, "", "1"));
+    }
+    assert_eq!(stage.decide(), 0);
+    stage.pass(INITIAL_BACKOFF).await;
+
+    let taint = crate::node::Taint { key: "down".to_owned(), value: String::new(), effect: "NoSchedule".to_owned() };
+    let cordoned = NodeInfo { unschedulable: true, ..node("n") };
+    let tainted = NodeInfo { taints: vec![taint], ..cordoned.clone() };
+    for (node, woken) in [(cordoned.clone(), 0), (tainted, 0), (cordoned, 10)] {
+        stage.scheduler.learn(Change::Node(Box::new(node)));
+        assert_eq!(stage.scheduler.queue.lengths(), (woken, 0, 10 - woken));
+    }
+    stage.close().await;
+}
