@@ -130,7 +130,8 @@ impl Service {
     /// Watches a cluster from the first time that an at-most-one decision names it.
     fn watch_holders(&mut self) {
         let members = self.members.snapshot();
-        self.watched.retain(|uid| members.values().any(|member| member.cluster.metadata.uid == *uid));
+        let uids: BTreeSet<_> = members.values().map(|member| &member.cluster.metadata.uid).collect();
+        self.watched.retain(|uid| uids.contains(uid));
         let decisions = self.decisions.all();
         let mut clusters: Vec<_> = decisions.iter().filter_map(|it| Some(assignment(it)?.1.cluster)).collect();
         if !clusters.is_empty() {

@@ -1,7 +1,10 @@
 //! Installs the API of multi-cluster services in a cluster.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_env::Backoff;
 use serde_json::Value;
 
@@ -26,7 +29,7 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(3);
 
 /// Retries until all documents are applied.
-pub(super) async fn install(rest: &Client, documents: &[&str]) {
+pub(super) async fn install(rest: &Client, documents: &[&'static str]) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
     let mut reported = None;
     while let Err(error) = apply(rest, documents).await {
@@ -37,10 +40,22 @@ pub(super) async fn install(rest: &Client, documents: &[&str]) {
     }
 }
 
-async fn apply(rest: &Client, documents: &[&str]) -> Result<(), Error> {
+/// A new leader installs the same documents in every member, and retries for each until it is reachable.
+fn parse(yaml: &'static str) -> Result<Arc<Value>, Error> {
+    static PARSED: Mutex<BTreeMap<&str, Arc<Value>>> = Mutex::new(BTreeMap::new());
+
+    let mut parsed = PARSED.lock();
+    if let Some(document) = parsed.get(yaml) {
+        return Ok(Arc::clone(document));
+    }
+    let document = serde_saphyr::from_str(yaml).map_err(|error| Error::status(400, error.to_string()))?;
+    Ok(Arc::clone(parsed.entry(yaml).or_insert(Arc::new(document))))
+}
+
+async fn apply(rest: &Client, documents: &[&'static str]) -> Result<(), Error> {
     for yaml in documents {
-        let document: Value = serde_saphyr::from_str(yaml).map_err(|error| Error::status(400, error.to_string()))?;
-        for object in document.as_array().map_or(std::slice::from_ref(&document), Vec::as_slice) {
+        let document = parse(yaml)?;
+        for object in document.as_array().map_or(std::slice::from_ref(&*document), Vec::as_slice) {
             let resource = if object["kind"] == "ClusterRole" { CLUSTER_ROLES } else { DEFINITIONS };
             let path = resource.path("", name(object));
             if rest.get(&path).await?.is_none_or(|existing| label(&existing, API_LABEL).is_some()) {

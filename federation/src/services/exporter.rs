@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_env::Scope;
@@ -28,6 +29,10 @@ use crate::watcher::Source;
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
 
+/// After a pass over all members, the pause for each of them. Every member changes after a restart, and one pass for
+/// each change would cost members times members.
+const PAUSE_PER_MEMBER: Duration = Duration::from_micros(200);
+
 type Shared = Arc<Mutex<Directory>>;
 
 /// Starts the hub's tasks for multi-cluster services in `scope`.
@@ -49,6 +54,7 @@ pub(crate) fn spawn(hub: &Client, members: &Registry, scope: &Scope) {
             follow(&members, &registry, &mut running, &directory, &hub, &parent);
             // While a snapshot is held, the registry copies all members to change one.
             drop(members);
+            hub.env().clock.sleep(PAUSE_PER_MEMBER * u32::try_from(running.len()).unwrap_or(u32::MAX)).await;
             if updates.changed().await.is_err() {
                 return;
             }
