@@ -18,11 +18,17 @@ impl Autoscaled {
         self.0.lock().get(namespace)?.get(name).cloned()
     }
 
-    pub(crate) fn replace(&self, namespace: &str, autoscalers: Vec<(String, Hosts)>) {
-        if autoscalers.is_empty() {
-            self.0.lock().remove(namespace);
-        } else {
-            self.0.lock().insert(namespace.to_owned(), autoscalers.into_iter().collect());
+    /// Replaces the autoscalers with these names, or else all of the namespace.
+    pub(crate) fn replace(&self, namespace: &str, names: Option<Vec<&str>>, autoscalers: Vec<(String, Hosts)>) {
+        let mut namespaces = self.0.lock();
+        let mut kept = namespaces.remove(namespace).filter(|_| names.is_some()).unwrap_or_default();
+        for name in names.into_iter().flatten() {
+            kept.remove(name);
+        }
+
+        kept.extend(autoscalers);
+        if !kept.is_empty() {
+            namespaces.insert(namespace.to_owned(), kept);
         }
     }
 }

@@ -84,6 +84,16 @@ pub(crate) fn spawn(hub: Client, members: Registry, config: &Config, scope: &Sco
     });
 }
 
+/// What has changed in a namespace since its last report. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Changed {
+    /// Single copies, whose keys are in [`Dirty::statuses`].
+    Copies,
+    /// Single templates, whose keys are there too.
+    Templates,
+    Anything,
+}
+
 /// What the planner has to look at again. Each set holds a key once, which bounds it.
 #[derive(Debug, Default)]
 struct Dirty {
@@ -105,7 +115,10 @@ struct Dirty {
     /// The objects whose parsing has panicked, each with a reference to it. They are withheld until their next change.
     unreadable: BTreeMap<ObjectKey, Value>,
     statuses: BTreeSet<ObjectKey>,
+    /// The namespaces in which anything may have changed.
     reports: BTreeSet<Arc<str>>,
+    /// The namespaces in which single objects have changed.
+    partial_reports: BTreeMap<Arc<str>, Changed>,
     policy_statuses: BTreeSet<PolicyName>,
     /// A cluster's health, labels or taints have changed.
     fleet: bool,
@@ -128,6 +141,11 @@ impl Dirty {
         if !self.objects.contains(key) {
             self.copies.entry(key.clone()).or_default().insert(cluster.to_owned());
         }
+    }
+
+    fn report(&mut self, namespace: &Arc<str>, changed: Changed) {
+        let known = self.partial_reports.entry(Arc::clone(namespace)).or_insert(changed);
+        *known = changed.max(*known);
     }
 
     fn site(&mut self, namespace: &Arc<str>, cluster: &str) {

@@ -71,6 +71,11 @@ impl Decision {
         self.clusters.iter().chain(self.pinned.values().flatten()).map(|assignment| assignment.name.as_str()).collect()
     }
 
+    /// Whether [`Self::involved`] has the cluster, without building that set.
+    pub(crate) fn involves(&self, cluster: &str) -> bool {
+        self.assigns(cluster) || self.pinned.values().flatten().any(|home| home.name == cluster)
+    }
+
     /// Records in `former` the clusters that `previous` involved and this decision does not.
     pub(crate) fn succeed(&mut self, previous: &Self) {
         let involved = self.involved();

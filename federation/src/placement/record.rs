@@ -85,7 +85,7 @@ pub(crate) struct Stateful {
     pub home: Option<Vec<Assignment>>,
     /// It mounts a claim by name, so a home in some of the assigned clusters is no shortfall of the policy.
     pub follows_claim: bool,
-    /// It stays in its home in spite of `moveClaims`, and has a note of its own.
+    /// It stays in its home in spite of `moveClaims`, and has a note or an Event of its own.
     pub is_held: bool,
 }
 
@@ -223,9 +223,12 @@ impl Record {
     }
 
     pub(crate) fn assign_ordinal_blocks(&mut self) {
+        let mut last = self.ordinal_blocks.values().max().copied().unwrap_or(0);
         for assignment in &self.decision.clusters {
-            let next = self.ordinal_blocks.values().max().map_or(1, |last| last.saturating_add(1));
-            self.ordinal_blocks.entry(assignment.name.clone()).or_insert(next);
+            self.ordinal_blocks.entry(assignment.name.clone()).or_insert_with(|| {
+                last = last.saturating_add(1);
+                last
+            });
         }
     }
 

@@ -9,6 +9,7 @@ pub(super) mod lookup;
 pub(super) mod marks;
 pub(super) mod ownership;
 pub mod restore;
+mod selections;
 pub(super) mod served;
 pub(super) mod skip_mark;
 pub(super) mod store;

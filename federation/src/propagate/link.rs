@@ -18,7 +18,7 @@ use super::inputs::kinds::{self, Kind, ObjectKey, within};
 use super::inputs::marks::{Marks, Origin};
 use super::status::merge::count;
 use super::status::report::State;
-use super::{FIELD_MANAGER, Hub};
+use super::{Changed, FIELD_MANAGER, Hub};
 use crate::client::{Client, Error, items, text};
 use crate::object::Meta;
 
@@ -635,7 +635,7 @@ impl Link {
 
     pub(super) fn changed(&self, key: &ObjectKey, replan: bool) {
         self.hub.mark(|dirty| {
-            dirty.reports.insert(Arc::clone(&key.namespace));
+            dirty.report(&key.namespace, Changed::Copies);
             if replan {
                 dirty.copy(key, &self.name);
             } else {

@@ -34,7 +34,7 @@ mod versions;
 mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_env::Scope;
@@ -52,7 +52,7 @@ use super::inputs::webhook::Skipped;
 use super::rollout::revision;
 use super::status::report::Report;
 use super::writes::outbox::{Outbox, Slot, Written};
-use super::{Dirty, Hub};
+use super::{Changed, Dirty, Hub};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error};
 use crate::config::PodSecurity;
@@ -114,6 +114,8 @@ struct Unit {
     moving: Option<Instant>,
     /// Since when the replacements are ready, while the old copies wait for the traffic of exports to leave them.
     handover: Option<Instant>,
+    /// The note on Services without endpoints. It does not depend on the copies, and so outlasts their changes.
+    service_gaps: OnceLock<Option<Note>>,
     report: Report,
 }
 
@@ -182,6 +184,8 @@ pub(super) struct Planner {
     quarantine: Arc<Quarantine<Arc<str>>>,
     fitting: unschedulable::Fitting,
     unplaced: unplaced::Unplaced,
+    /// While members are being read: the time before which each namespace is not reported again.
+    report_pauses: BTreeMap<Arc<str>, Instant>,
     autoscaled: Autoscaled,
     fetch: Fetch,
     scope: Scope,
@@ -267,6 +271,7 @@ impl Planner {
             quarantine: Arc::new(Quarantine::new("placement", &rest.env().clock)),
             fitting: unschedulable::Fitting::default(),
             unplaced: BTreeMap::new(),
+            report_pauses: BTreeMap::new(),
             autoscaled,
             fetch,
             scope: scope.clone(),
@@ -326,11 +331,13 @@ impl Planner {
             }
             self.tend(is_tick);
             if warm && now >= next_report {
-                self.write_statuses();
+                let dependents = self.write_statuses();
+                tracing::trace!(dependents, "reported");
                 // A round that takes long is repeated less often.
                 next_report = clock.now() + REPORT_INTERVAL.max((clock.now() - now) * 4);
             }
             let has_reports = !self.dirty.reports.is_empty()
+                || !self.dirty.partial_reports.is_empty()
                 || !self.dirty.statuses.is_empty()
                 || !self.dirty.policy_statuses.is_empty();
             if !self.dirty.namespaces.is_empty() || !self.dirty.objects.is_empty() || self.dirty.webhooks {
@@ -401,6 +408,9 @@ impl Planner {
         }
         self.dirty.statuses.extend(new.statuses);
         self.dirty.reports.extend(new.reports);
+        for (namespace, changed) in new.partial_reports {
+            self.dirty.report(&namespace, changed);
+        }
         self.dirty.webhooks |= new.webhooks;
         self.read_policies()
     }
@@ -435,7 +445,7 @@ impl Planner {
             for unit in self.inputs.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut) {
                 unit.staging.is_current = false;
             }
-            self.dirty.reports.insert(Arc::clone(&key.namespace));
+            self.dirty.report(&key.namespace, Changed::Templates);
             self.dirty.statuses.insert(key);
         }
         planned
@@ -502,6 +512,7 @@ impl Planner {
             (Slot::Webhooks(_), Written::Failed(_)) => self.dirty.webhooks = true,
             (Slot::Scale(key), Written::Failed(_)) => drop(self.dirty.reports.insert(key.namespace)),
             (Slot::Revision(id, owner), written) => self.revision_written(&id, owner, &written),
+            (Slot::Stranded(key), Written::Failed(_)) => drop(self.dirty.namespaces.insert(key.namespace)),
             (Slot::Review, Written::Failed(_)) => self.persisted.review = None,
             (Slot::Status(key), Written::Failed(_)) => drop(self.dirty.statuses.insert(key)),
             _ => {}

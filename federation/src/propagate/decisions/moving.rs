@@ -104,6 +104,12 @@ struct Progress {
     unfenced: Vec<(String, ObjectKey)>,
 }
 
+/// Whether a copy or replica waits to leave. If none does in any cluster, no move starts.
+pub(crate) fn may_leave(copies: &Copies, namespace: &str) -> bool {
+    within(&copies.entries, namespace)
+        .any(|(_, entry)| matches!(entry.want, Want::Wait(..)) || entry.surplus == Some(Surplus::Moving))
+}
+
 /// The status of the old copies of each object that is moving.
 type Moving<'a> = BTreeMap<&'a ObjectKey, Vec<&'a Value>>;
 

@@ -58,9 +58,7 @@ pub(crate) fn of_whole<'a>(template: &Template, record: &Record, among: &'a BTre
         return None;
     }
 
-    let is_involved =
-        |name: &&String| record.assigns(name) || record.pinned.values().flatten().any(|home| home.name == **name);
-    Some(among.iter().filter(is_involved).map(|name| (name.as_str(), None)).collect())
+    Some(among.iter().filter(|name| record.involves(name)).map(|name| (name.as_str(), None)).collect())
 }
 
 /// The replicas of each of the record's clusters. They sum to less than the template's if the limits do.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
+use quorate_api::selector::LabelSelector;
 use quorate_env::Scope;
 use quorate_env::contain::contain;
 use serde_json::{Value, json};
@@ -12,10 +13,11 @@ use serde_json::{Value, json};
 use super::defaults::{self, Defaulted, Table};
 use super::deletion::{self, Tombstone};
 use super::kinds::{EXPORT, Kind, ObjectKey, of_kind, within};
+use super::selections::Selections;
 use super::template::Template;
 use crate::client::text;
 use crate::placement::is_system_namespace;
-use crate::propagate::Hub;
+use crate::propagate::{Changed, Hub};
 use crate::watcher::{self, Event, Source};
 
 #[derive(Clone, Debug)]
@@ -30,6 +32,8 @@ pub(crate) struct Stored {
 struct Shared {
     hub: Arc<Hub>,
     objects: Mutex<BTreeMap<ObjectKey, Stored>>,
+    /// Changes only while `objects` is locked.
+    selections: Mutex<Selections>,
     /// Objects that exist but are not copied. The place of their data must be remembered.
     withheld: Mutex<BTreeSet<ObjectKey>>,
     /// The Namespaces that are being deleted.
@@ -50,6 +54,7 @@ impl Store {
         let shared = Arc::new(Shared {
             hub: Arc::clone(hub),
             objects: Mutex::default(),
+            selections: Mutex::default(),
             withheld: Mutex::default(),
             terminating: Mutex::default(),
             loading: Mutex::default(),
@@ -111,6 +116,18 @@ impl Store {
 
     pub(crate) fn templates_of(&self, namespace: &str, kind: &str) -> Vec<Arc<Template>> {
         of_kind(&self.shared.objects.lock(), namespace, kind).map(|(_, stored)| Arc::clone(&stored.template)).collect()
+    }
+
+    /// At least the workloads whose pods the selector matches.
+    pub(crate) fn candidates(&self, namespace: &str, selector: &LabelSelector) -> Vec<Arc<Template>> {
+        let objects = self.shared.objects.lock();
+        let keys = self.shared.selections.lock().workloads_of(namespace, selector);
+        keys.iter().filter_map(|key| Some(Arc::clone(&objects.get(key)?.template))).collect()
+    }
+
+    /// At least the disruption budgets that select the pods of this object, and its autoscalers.
+    pub(crate) fn dependents_of(&self, key: &ObjectKey) -> Vec<ObjectKey> {
+        self.get(key).map_or_default(|stored| self.shared.selections.lock().dependents_of(&stored.template))
     }
 
     /// Every namespace that can be placed, and "" for the cluster-scoped objects.
@@ -246,13 +263,24 @@ impl Shared {
 
     fn set(&self, key: ObjectKey, mut stored: Option<Stored>) {
         let mut objects = self.objects.lock();
+        let mut former_dependents = Vec::new();
         let changed = match (objects.remove(&key), &mut stored) {
             (None, None) => return,
             (Some(old), Some(new)) if old.template == new.template && old.defaulted == new.defaulted => {
                 new.template = old.template;
                 false
             }
-            _ => true,
+            (old, new) => {
+                let mut selections = self.selections.lock();
+                if let Some(old) = old {
+                    former_dependents = selections.dependents_of(&old.template);
+                    selections.remove(&old.template);
+                }
+                if let Some(new) = new {
+                    selections.insert(&new.template);
+                }
+                true
+            }
         };
         objects.extend(stored.map(|stored| (key.clone(), stored)));
         drop(objects);
@@ -261,8 +289,9 @@ impl Shared {
                 dirty.namespaces.insert(Arc::clone(&key.name));
             }
             if &*key.kind == EXPORT {
-                dirty.reports.insert(Arc::clone(&key.namespace));
+                dirty.report(&key.namespace, Changed::Templates);
             }
+            dirty.objects.extend(former_dependents);
             if changed { &mut dirty.objects } else { &mut dirty.statuses }.insert(key);
         });
     }

@@ -66,25 +66,31 @@ impl Inputs {
 }
 
 impl Planner {
-    /// An autoscaler's place changes with its workload, not only with its own template.
-    pub(super) fn replan_autoscalers(&mut self, namespace: &str) {
-        let (is_concerned, mut scaled) =
-            (self.inputs.units_of(namespace).any(|it| it.behaviour.autoscales_on_hub()), Vec::new());
-        for autoscaler in
-            self.inputs.store.templates_of(namespace, kinds::AUTOSCALER).into_iter().filter(|_| is_concerned)
-        {
-            self.plan_object(&autoscaler.key);
+    /// Returns how many it has planned.
+    pub(super) fn replan_autoscalers(&mut self, namespace: &str, objects: Option<&[ObjectKey]>) -> usize {
+        if !self.inputs.units_of(namespace).any(|unit| unit.behaviour.autoscales_on_hub()) {
+            self.autoscaled.replace(namespace, None, Vec::new());
+            return 0;
+        }
+
+        let due = self.inputs.due_dependents(namespace, kinds::AUTOSCALER, objects);
+        let mut scaled = Vec::new();
+        for key in &due {
+            self.plan_object(key);
+            let Some(autoscaler) = self.inputs.store.get(key).map(|stored| stored.template) else { continue };
             match self.inputs.replicas_to_take_over(&autoscaler) {
                 Some((workload, Some(replicas))) => self.scale(workload, replicas),
                 Some(_) => {}
-                None => scaled.extend(
-                    self.inputs
-                        .scaled_on_hub(&autoscaler)
-                        .map(|it| (autoscaler.key.name.to_string(), self.inputs.hosts(&it))),
-                ),
+                None => {
+                    let hosts = self.inputs.scaled_on_hub(&autoscaler).map(|workload| self.inputs.hosts(&workload));
+                    scaled.extend(hosts.map(|hosts| (key.name.to_string(), hosts)));
+                }
             }
         }
-        self.autoscaled.replace(namespace, scaled);
+
+        let names = objects.map(|_| due.iter().map(|key| &*key.name).collect());
+        self.autoscaled.replace(namespace, names, scaled);
+        due.len()
     }
 
     fn scale(&mut self, workload: ObjectKey, replicas: u32) {

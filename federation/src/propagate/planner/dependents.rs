@@ -97,10 +97,14 @@ impl Inputs {
         (1..).zip(clusters).map(|(position, name)| existing(name).unwrap_or_else(|| propose(position, name))).collect()
     }
 
-    /// Finding where a workload runs is costly, so `is_wanted` comes first.
-    fn workloads(&self, namespace: &str, is_wanted: impl Fn(&Template) -> bool) -> Vec<Workload<'_>> {
-        let running = self.store.templates(namespace).into_iter().filter(|it| it.is_workload() && !it.finished);
-        let placed = running.filter(|it| is_wanted(it)).filter_map(|template| {
+    fn selected(&self, namespace: &str, selector: &LabelSelector) -> impl Iterator<Item = Arc<Template>> {
+        self.store.candidates(namespace, selector).into_iter().filter(move |it| is_selected_by(it, selector))
+    }
+
+    /// The placed workloads among these templates.
+    fn workloads(&self, templates: impl IntoIterator<Item = Arc<Template>>) -> Vec<Workload<'_>> {
+        let running = templates.into_iter().filter(|it| it.is_workload() && !it.finished);
+        let placed = running.filter_map(|template| {
             let unit = *self.claimants(&template).first()?;
             Some(Workload { shares: shares::of(&template, unit.settled()?.1, &unit.behaviour), template })
         });
@@ -117,7 +121,7 @@ impl Inputs {
             clusters.iter().map(|name| Pods { cluster: (*name).to_owned(), ..Pods::default() }).collect();
         let mut planned = 0_u32;
         // A chart's hook Jobs often carry the labels of its Deployment.
-        let selected = self.workloads(namespace, |it| it.replicas().is_some() && is_selected_by(it, &selector));
+        let selected = self.workloads(self.selected(namespace, &selector).filter(|it| it.replicas().is_some()));
         for (workload, (cluster, share)) in
             selected.iter().flat_map(|it| it.shares.iter().map(move |share| (it, share)))
         {
@@ -155,14 +159,14 @@ impl Inputs {
         let mut services = self.store.templates_of(namespace, kinds::SERVICE);
         services
             .retain(|it| !is_exported(&it.key) && self.claimants(it).first().is_some_and(|it| it.name == unit.name));
-        let workloads = if services.is_empty() { Vec::new() } else { self.workloads(namespace, |_| true) };
+        let workloads = if services.is_empty() { Vec::new() } else { self.workloads(self.store.templates(namespace)) };
         let busy: BTreeSet<&str> = workloads.iter().flat_map(Workload::clusters).collect();
         let gaps = services.iter().filter_map(|service| {
             let selector =
                 service.body["spec"].get("selector").filter(|it| it.as_object().is_some_and(|it| !it.is_empty()))?;
             let selector = LabelSelector::from_json(Some(&serde_json::json!({ "matchLabels": selector }))).ok()?;
-            let backends = workloads.iter().filter(|workload| is_selected_by(&workload.template, &selector));
-            let served: BTreeSet<&str> = backends.flat_map(Workload::clusters).collect();
+            let backends = self.workloads(self.selected(namespace, &selector));
+            let served: BTreeSet<&str> = backends.iter().flat_map(Workload::clusters).collect();
             let lacking = listed(busy.difference(&served), ", ");
             let step = match export(&service.key) {
                 Some(_) => format!("its export is not ready; see kubectl describe serviceexport {}", service.key.name),
@@ -177,15 +181,35 @@ impl Inputs {
         let gaps = listed(gaps, ". ");
         (!gaps.is_empty()).then(|| Note::new("ServiceWithoutEndpoints", gaps))
     }
+
+    /// The budgets or autoscalers to plan again, which change with their workloads and not only with their own templates.
+    /// `objects` have changed; `None` stands for all.
+    pub(super) fn due_dependents(
+        &self,
+        namespace: &str,
+        kind: &str,
+        objects: Option<&[ObjectKey]>,
+    ) -> BTreeSet<ObjectKey> {
+        let Some(objects) = objects else {
+            return self.store.templates_of(namespace, kind).iter().map(|it| it.key.clone()).collect();
+        };
+
+        let dependents = objects.iter().flat_map(|key| self.store.dependents_of(key));
+        dependents.chain(objects.iter().cloned()).filter(|key| *key.kind == *kind).collect()
+    }
 }
 
 impl Planner {
-    /// Budgets change with their workloads' state, not only with their own templates.
-    pub(super) fn replan_budgets(&mut self, namespace: &str) {
-        if self.inputs.units_of(namespace).any(|unit| unit.behaviour.has_dependents_follow()) {
-            for template in self.inputs.store.templates_of(namespace, kinds::BUDGET) {
-                self.plan_object(&template.key);
-            }
+    /// Returns how many it has planned.
+    pub(super) fn replan_budgets(&mut self, namespace: &str, objects: Option<&[ObjectKey]>) -> usize {
+        if !self.inputs.units_of(namespace).any(|unit| unit.behaviour.has_dependents_follow()) {
+            return 0;
         }
+
+        let budgets = self.inputs.due_dependents(namespace, kinds::BUDGET, objects);
+        for key in &budgets {
+            self.plan_object(key);
+        }
+        budgets.len()
     }
 }

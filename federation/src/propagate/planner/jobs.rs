@@ -169,7 +169,8 @@ impl Planner {
 
     /// Each copy of such an object changes with the state of the others.
     pub(super) fn replan_handovers(&mut self, namespace: &str) {
-        let due = self.inputs.index.handovers.iter().filter(|key| *key.namespace == *namespace);
+        let due = self.inputs.index.handovers.range(ObjectKey::before(namespace)..);
+        let due = due.take_while(|key| *key.namespace == *namespace);
         for key in due.cloned().collect::<Vec<_>>() {
             self.plan_object(&key);
         }

@@ -9,7 +9,7 @@ use crate::members::Reach;
 use crate::placement::policy::PolicyName;
 use crate::propagate::decisions::moving::{self, Site, Verdict};
 use crate::propagate::inputs::kinds::{self, ObjectKey};
-use crate::propagate::link::SCALE_DOWN_LAG;
+use crate::propagate::link::{Copies, SCALE_DOWN_LAG};
 
 /// For an export's change to reach the other clusters' probes and proxies, which do not report to the hub.
 const ROUTING_LAG: Duration = Duration::from_secs(5);
@@ -51,12 +51,18 @@ impl Inputs {
 
         let mut pinned = self.pinned_by_others(namespace, name);
         let mistaken = self.held_by_mistakes(namespace);
-        let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
+
+        // A move needs one view of all members, which stalls their workers. Without one, their copies decide nothing.
+        let may_move =
+            unit.moving.is_some() || self.peers.values().any(|it| moving::may_leave(&it.link.copies.lock(), namespace));
+        let locked = self.peers.iter().map(|(name, peer)| (name, peer, may_move.then(|| peer.link.copies.lock())));
+        let locked: Vec<_> = locked.collect();
+        let no_copies = Copies::default();
         let sites = locked.iter().map(|(cluster, peer, copies)| Site {
             cluster,
             is_writable: peer.is_writable(),
             is_probed: peer.member.reach != Reach::Unknown,
-            copies,
+            copies: copies.as_deref().unwrap_or(&no_copies),
             own_revision: (!self.hub.restore.lock().holds(&peer.link.uid)).then_some(self.hub.revision),
             pinned: pinned.remove(*cluster).unwrap_or_default(),
             mistaken: &mistaken,
@@ -139,7 +145,7 @@ impl Planner {
         for (namespace, units) in self.inputs.units.iter_mut().take_while(|_| !held.is_empty()) {
             for unit in units.values_mut().filter(|unit| unit.moving.is_none()) {
                 let divided = unit.settled().map(|(_, record)| record).filter(|record| record.divided);
-                if divided.is_some_and(|record| held.iter().any(|name| record.involved().contains(name.as_str()))) {
+                if divided.is_some_and(|record| held.iter().any(|name| record.involves(name))) {
                     unit.moving = Some(now);
                     self.dirty.namespaces.insert(Arc::clone(namespace));
                     has_started = true;

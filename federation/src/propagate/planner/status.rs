@@ -1,5 +1,6 @@
 //! Writes status to the hub: of templates, of decisions and of policies.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use futures::FutureExt;
 use quorate_api::patch::merge::diff;
 use serde_json::{Value, json};
 
-use super::{Inputs, Planner, Unit, UnitState};
+use super::members::Peer;
+use super::{Inputs, Planner, REPORT_INTERVAL, Unit, UnitState, WARM_UP};
 use crate::client::{Client, Error, Resource, Severity, items, record_event, text};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::members::Reach;
@@ -16,7 +18,6 @@ use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::PolicyName;
 use crate::placement::rollout::Phase;
-use crate::propagate::FIELD_MANAGER;
 use crate::propagate::inputs::kinds::{self, ObjectKey, within};
 use crate::propagate::inputs::template::{Template, is_finished};
 use crate::propagate::link::{Kept, Observed, Surplus, Want};
@@ -25,12 +26,16 @@ use crate::propagate::status::merge::{Part, drop_unused_claims, limit_to_existin
 use crate::propagate::status::readiness::{self, Readiness};
 use crate::propagate::status::report::{self, Report, Site, State};
 use crate::propagate::writes::outbox::{Slot, Written};
+use crate::propagate::{Changed, FIELD_MANAGER};
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");
 /// The reasons of false conditions that deserve no warning.
 const EXPECTED: [&str; 7] =
     ["ClaimsUnknown", "Pending", "DeletionPending", "NotReady", "RolloutPending", "RollingOut", "AwaitingApproval"];
 const RETRY: Duration = Duration::from_millis(500);
+/// While members are being read, a namespace's next report waits this many times as long as its last one took. Each
+/// member that is read asks for a report of all members, which would take the processor from reading the others.
+const PAUSE_WHILE_READING: u32 = 20;
 
 impl Inputs {
     fn build_report(&self, namespace: &str, name: &PolicyName, unit: &Unit, awaited: &str) -> Report {
@@ -89,7 +94,8 @@ impl Inputs {
         report.notes.extend(self.kept_running(namespace, unit, decision.lease_seconds.is_some()));
         if unit.settled().is_some() {
             report.notes.extend(self.unplaced_release_objects(namespace));
-            report.notes.extend(self.services_without_endpoints(namespace, unit));
+            let service_gaps = unit.service_gaps.get_or_init(|| self.services_without_endpoints(namespace, unit));
+            report.notes.extend(service_gaps.clone());
             report.notes.extend(self.exhausted_quotas(namespace, unit));
             report.notes.extend(self.unused_health_rule(unit));
             report.notes.extend(unit.rollout_note(namespace));
@@ -151,35 +157,81 @@ impl Inputs {
 }
 
 impl Planner {
-    pub(super) fn write_statuses(&mut self) {
+    /// Returns how many budgets and autoscalers it has planned.
+    pub(super) fn write_statuses(&mut self) -> usize {
+        let mut objects: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for key in std::mem::take(&mut self.dirty.statuses) {
             self.for_object(&key, |planner| planner.merge_status(key.clone()));
+            objects.entry(Arc::clone(&key.namespace)).or_default().push(key);
         }
-        for namespace in std::mem::take(&mut self.dirty.reports) {
-            self.for_namespace(&namespace, |planner| planner.report_namespace(&namespace));
+
+        let clock = self.inputs.hub.rest.env().clock.clone();
+        if !self.report_pauses.is_empty() {
+            let is_reading = self.inputs.peers.values().any(Peer::is_being_read);
+            self.report_pauses.retain(|_, until| is_reading && *until > clock.now());
         }
+
+        let mut due = std::mem::take(&mut self.dirty.partial_reports);
+        due.extend(std::mem::take(&mut self.dirty.reports).into_iter().map(|it| (it, Changed::Anything)));
+        let mut dependents = 0;
+        for (namespace, changed) in due {
+            if self.report_pauses.contains_key(&namespace) {
+                self.dirty.reports.insert(namespace);
+                continue;
+            }
+
+            let started = clock.now();
+            let objects = objects.remove(&namespace).unwrap_or_default();
+            self.for_namespace(&namespace, |planner| {
+                dependents += planner.report_namespace(&namespace, changed, &objects);
+            });
+
+            let pause = WARM_UP.min((clock.now() - started) * PAUSE_WHILE_READING);
+            if pause > REPORT_INTERVAL {
+                self.report_pauses.insert(namespace, clock.now() + pause);
+            }
+        }
+
         for name in std::mem::take(&mut self.dirty.policy_statuses) {
             self.report_policy(name);
         }
+        dependents
     }
 
-    fn report_namespace(&mut self, namespace: &Arc<str>) {
-        if self.review_mistakes(namespace) {
+    /// `objects` are those that have changed. Returns how many budgets and autoscalers it has planned.
+    fn report_namespace(&mut self, namespace: &Arc<str>, changed: Changed, objects: &[ObjectKey]) -> usize {
+        let is_edited = changed > Changed::Copies;
+        if is_edited {
+            for unit in self.inputs.units.get_mut(namespace).into_iter().flat_map(BTreeMap::values_mut) {
+                unit.service_gaps.take();
+            }
+        }
+
+        // No copy causes a mistake, but an edit in another namespace can correct one, or make one that holds a move.
+        let needs_review = self.inputs.units_of(namespace).any(|unit| unit.is_mistaken || unit.moving.is_some());
+        if (is_edited || needs_review) && self.review_mistakes(namespace) {
             // A ClusterPlacement's mistake can concern its other namespaces too.
             let is_wide = self.inputs.units[namespace].keys().any(|name| name.namespace != **namespace);
             self.dirty.reports.extend(self.inputs.units.keys().filter(|_| is_wide).cloned());
             self.dirty.namespaces.insert(Arc::clone(namespace));
         }
-        self.replan_budgets(namespace);
+
+        // The start of a move changes every budget, and a stage may have an earlier version with other workloads.
+        let concerns_all = |unit: &Unit| unit.moving.is_some() || unit.strategy(namespace).is_some();
+        let is_partial = changed < Changed::Anything && !self.inputs.units_of(namespace).any(concerns_all);
+        let objects = is_partial.then_some(objects);
+
+        let budgets = self.replan_budgets(namespace, objects);
         self.replan_handovers(namespace);
         self.replan_quotas(namespace);
-        self.replan_autoscalers(namespace);
+        let autoscalers = self.replan_autoscalers(namespace, objects);
         self.replan_releases(namespace);
         let names: Vec<_> =
             self.inputs.units.get(namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
         for name in names {
             self.report_unit(namespace, name);
         }
+        budgets + autoscalers
     }
 
     fn merge_status(&mut self, key: ObjectKey) {
@@ -312,13 +364,14 @@ impl Planner {
                 .filter_map(|it| self.inputs.units.get_key_value(it))
                 .collect(),
         };
-        let reports =
-            namespaces.into_iter().filter_map(|(namespace, units)| Some((&**namespace, &units.get(&name)?.report)));
-        let reports: Vec<_> = reports.collect();
+        let units = namespaces.into_iter().filter_map(|(namespace, units)| Some((&**namespace, units.get(&name)?)));
+        let units: Vec<_> = units.collect();
         // The write's end asks again. Until then the generation is not observed.
-        if self.inputs.units.values().any(|units| units.get(&name).is_some_and(|unit| unit.writing)) {
+        if units.iter().any(|(_, unit)| unit.writing) {
             return;
         }
+
+        let reports: Vec<_> = units.into_iter().map(|(namespace, unit)| (namespace, &unit.report)).collect();
         let previous = self.persisted.policy_statuses.get(&name).unwrap_or(&object["status"]);
         let rest = self.inputs.hub.rest.clone();
         let status = report::policy_status(policy, &reports, previous, &rest.now());

@@ -124,7 +124,7 @@ impl Inputs {
             .unwrap_or_else(|| shares::of(template, decision, &unit.behaviour));
         if let Some(namespace) = self.release_of(template).filter(|_| unit.follows_releases(&key.namespace)) {
             let record = self.unit_of_release(&namespace, policy).and_then(|unit| unit.decision.as_ref());
-            shares.retain(|(cluster, _)| record.is_some_and(|record| record.involved().contains(cluster)));
+            shares.retain(|(cluster, _)| record.is_some_and(|record| record.involves(cluster)));
         }
         let adaptations =
             self.follow_workloads(template, unit, &shares.iter().map(|(name, _)| *name).collect::<Vec<_>>());

@@ -40,7 +40,7 @@ impl Inputs {
                 || counts_unread
                     && !copies.is_complete()
                     && (&*key.kind == kinds::DEFINITION
-                        || records.any(|record| record.former.contains(name) || record.involved().contains(&**name)))
+                        || records.any(|record| record.former.contains(name) || record.involves(name)))
         })
     }
 }
