@@ -106,7 +106,7 @@ pub(crate) fn is_given_up(cluster: &Candidate) -> bool {
 
 pub(crate) fn is_adoptable(policy: &Policy, record: &Record, cluster: &Candidate) -> bool {
     let is_allowed = policy.spec.selects(cluster) && policy.spec.tolerates_own_taints(cluster);
-    policy.spec.adopt && (is_allowed || record.involved().contains(cluster.name.as_str())) && !is_given_up(cluster)
+    policy.spec.adopt && (is_allowed || record.involves(&cluster.name)) && !is_given_up(cluster)
 }
 
 fn unknown(template: &Template, cluster: &str, cause: &str) -> Note {
@@ -139,6 +139,10 @@ impl Situation<'_> {
             }
 
             let object = template.key.to_string();
+            if objects.get(&object).is_some_and(|it| it.is_held) {
+                continue;
+            }
+
             let inherited = objects.get(&object).and_then(|it| it.home.clone());
             let placed = inherited.as_deref().or(self.previous.placed(&object));
             let is_follower = mounts(template).any(|claim| users.contains_key(claim));

@@ -82,7 +82,7 @@ impl Inputs {
                     is_presumed,
                     home,
                     follows_claim: false,
-                    is_held: false,
+                    is_held: self.left_running_in(&template, unit).is_some(),
                 });
             }
         }

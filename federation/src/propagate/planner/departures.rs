@@ -1,26 +1,29 @@
 //! Lets the deletion of a Cluster finish: once its copies are deleted, or else once nothing runs there that starts elsewhere.
 //!
 //! A Job, CronJob or Pod that no other cluster gets is stranded. Its copy goes on, so its template must not start in a
-//! later cluster.
+//! later cluster. One that a pin keeps in the cluster is stranded only when `moveClaims` would release it, so that until
+//! then it goes on if the cluster joins again.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
 use serde_json::json;
 
-use super::Planner;
 use super::jobs::{OUTAGE_WAIT, has_pods};
 use super::members::Peer;
 use super::status::settle;
+use super::{Inputs, Planner, Unit};
 use crate::client::{Severity, record_event};
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER, LEAVE_FINALIZER};
 use crate::members::Reach;
+use crate::placement::decide::listed;
 use crate::propagate::LOCAL_LABEL;
 use crate::propagate::decisions::shares;
 use crate::propagate::inputs::deletion::Options;
 use crate::propagate::inputs::kinds;
 use crate::propagate::inputs::template::Template;
 use crate::propagate::link::{Entry, Kept, Neighbours, Observed, Step, Want};
+use crate::propagate::rollout::revision::key_of;
 use crate::propagate::writes::outbox::{Slot, Written};
 
 /// What becomes of a copy in a cluster that leaves with `--delete-copies`.
@@ -45,6 +48,10 @@ pub(super) fn is_suspended(template: &Template) -> bool {
     template.is_indivisible() && template.body["spec"]["suspend"] == true
 }
 
+fn may_start(template: &Template) -> bool {
+    template.is_indivisible() && !template.finished && !is_suspended(template)
+}
+
 fn is_stopping(entry: &Entry) -> bool {
     match (&entry.want, &entry.copy) {
         (Want::Undecided | Want::Wait(..) | Want::Leave(Step::Stop | Step::Remove), _) => true,
@@ -53,7 +60,40 @@ fn is_stopping(entry: &Entry) -> bool {
     }
 }
 
+impl Inputs {
+    /// The former members in which the workload goes on, if `moveClaims` would now start it in another cluster.
+    pub(super) fn left_running_in(&self, template: &Template, unit: &Unit) -> Option<String> {
+        unit.policy.as_ref().filter(|policy| policy.spec.move_claims && may_start(template))?;
+        let record = unit.decision.as_ref()?;
+        let home = record.pinned.get(&template.key.to_string())?;
+
+        let is_member = |name: &String| {
+            let id = record.identities.get(name);
+            self.peers.contains_key(name)
+                || self.peers.values().any(|it| Some(&it.member.cluster.status.cluster_id) == id)
+        };
+        let names = || home.iter().map(|assignment| &assignment.name);
+        (!names().any(is_member)).then(|| listed(names(), ", "))
+    }
+}
+
 impl Planner {
+    /// Their pins stay until their templates cannot start. A failed write has the namespace decided again.
+    pub(super) fn strand_released(&mut self, namespace: &str) {
+        let mut stranded = Vec::new();
+        for unit in self.inputs.units_of(namespace) {
+            let pinned = unit.decision.iter().flat_map(|record| record.pinned.keys());
+            for stored in pinned.filter_map(|object| self.inputs.store.get(&key_of(namespace, object))) {
+                stranded
+                    .extend(self.inputs.left_running_in(&stored.template, unit).map(|home| (stored.template, home)));
+            }
+        }
+
+        for (template, home) in stranded {
+            self.keep_from_starting(&template, &format!("{home}, which has left"));
+        }
+    }
+
     /// Call it after planning. A failed write is repeated at the next tick.
     pub(super) fn release_clusters(&mut self) {
         let is_held = |name: &String| [COPIES_FINALIZER, LEAVE_FINALIZER].contains(&name.as_str());
@@ -81,7 +121,7 @@ impl Planner {
         }
 
         for (template, cluster) in stranded {
-            self.keep_from_starting(&template, &cluster);
+            self.keep_from_starting(&template, &format!("{cluster}, which leaves"));
         }
     }
 
@@ -97,7 +137,7 @@ impl Planner {
 
         let mut found = Vec::new();
         for (namespace, units) in &self.inputs.units {
-            if !units.values().filter_map(|unit| unit.decision.as_ref()).any(|it| it.involved().contains(cluster)) {
+            if !units.values().filter_map(|unit| unit.decision.as_ref()).any(|it| it.involves(cluster)) {
                 continue;
             }
             if !self.is_planned(namespace) {
@@ -105,19 +145,21 @@ impl Planner {
             }
 
             let templates = self.inputs.store.templates(namespace).into_iter();
-            let may_start = templates.filter(|it| it.is_indivisible() && !it.finished && !is_suspended(it));
-            found.extend(may_start.filter(is_stranded));
+            found.extend(templates.filter(|it| may_start(it)).filter(is_stranded));
         }
         Some(found)
     }
 
-    fn keep_from_starting(&mut self, template: &Template, cluster: &str) {
-        let (patch, state) = if &*template.kind.id == "pod" {
+    fn keep_from_starting(&mut self, template: &Template, place: &str) {
+        // It is asked again until the watch shows the patch. The version lets only one succeed and record the Event.
+        let Some(stored) = self.inputs.store.get(&template.key).filter(|it| *it.template == *template) else { return };
+        let (mut patch, state) = if &*template.kind.id == "pod" {
             (json!({"metadata": {"uid": template.uid, "labels": {LOCAL_LABEL: "true"}}}), "labelled local")
         } else {
             (json!({"metadata": {"uid": template.uid}, "spec": {"suspend": true}}), "suspended")
         };
-        let message = format!("{} goes on in {cluster}, which leaves, so its template is {state}", template.key);
+        patch["metadata"]["resourceVersion"] = json!(stored.resource_version);
+        let message = format!("{} goes on in {place}, so its template is {state}", template.key);
 
         let rest = self.inputs.hub.rest.clone();
         let path = template.kind.path(&template.key);

@@ -1,5 +1,6 @@
 //! Keeps the stored decisions of a namespace in line with its policies and the fleet.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -91,9 +92,9 @@ impl Inputs {
         record.identities = self.identities(previous, &record, unit);
         let next = &mut record.decision;
         next.added = std::mem::take(&mut next.added).into_iter().filter(|(cluster, _)| next.assigns(cluster)).collect();
+        let newest = LazyCell::new(|| self.store.templates(namespace).iter().map(|template| template.created).max());
         for new in next.clusters.iter().filter(|new| !previous.clusters.is_empty() && !previous.assigns(&new.name)) {
             // Even after the clock has been set back, no existing Job may count as younger, and so move.
-            let newest = self.store.templates(namespace).iter().map(|template| template.created).max();
             next.added.insert(new.name.clone(), self.hub.rest.env().clock.wall().as_second().max(newest.unwrap_or(0)));
         }
         if next.since == 0 && !next.retired {
@@ -221,6 +222,7 @@ impl Planner {
         if has_lookups {
             self.request_lookups(namespace);
         }
+        self.strand_released(namespace);
     }
 
     /// Lets a policy decide again once its undecodable decision is gone.

@@ -1,10 +1,11 @@
 //! A Job, CronJob or Pod runs in one cluster at a time.
 
+use futures::FutureExt;
 use serde_json::{Value, json};
 
 use super::lab::Lab;
 use super::server::Server;
-use super::{LONG, create, make_ready, only, with};
+use super::{CLAIMS, LONG, create, make_ready, only, with};
 use crate::cluster::LEAVE_FINALIZER;
 use crate::propagate::LOCAL_LABEL;
 
@@ -244,4 +245,56 @@ async fn what_has_no_other_cluster_goes_on_in_one_that_leaves_and_does_not_start
         assert_eq!(lab.eu.deletions(), [Value::Null; 0]);
         lab.depose();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stranded_job_is_announced_once_although_the_watch_lags() {
+    let mut lab = training(only("eu")).await;
+    lab.hub.refuse_writes(Some("jobs"));
+    lab.leave("eu");
+    lab.settle().await;
+    let clock = lab.hub.rest().env().clock.clone();
+    while clock.timeout(LONG, lab.planner().outbox.next()).await.is_ok() {}
+
+    lab.hub.refuse_writes(None);
+    for _tick in 0..2 {
+        lab.planner().release_clusters();
+        assert!(lab.planner().outbox.next().now_or_never().is_none());
+    }
+    lab.settle().await;
+
+    assert_eq!(lab.events("LeftRunning").iter().filter(|message| message.starts_with("job.batch/train")).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_goes_on_with_its_claim_in_a_former_member_moves_only_suspended() {
+    let mut lab = Lab::new();
+    let volumes = json!([{"persistentVolumeClaim": {"claimName": "data"}}]);
+    lab.eu.patch(CLAIMS, "shop", "data", &json!({"status": {"phase": "Bound"}}));
+    create(&lab.hub, "Job", "train", json!({"template": {"spec": {"volumes": volumes}}}));
+    let spec = json!({"strategy": "Divide"});
+    lab.place("shop", spec.clone()).await;
+    lab.leave("eu");
+    lab.settle().await;
+    lab.remove("eu");
+    lab.settle().await;
+    let is_suspended = |server: &Server| server.get("jobs", "shop", "train").unwrap()["spec"]["suspend"] == true;
+    assert_eq!((lab.copies("jobs", "train"), is_suspended(&lab.hub)), (IN_EU, false));
+
+    lab.hub.refuse_writes(Some("jobs"));
+    lab.place("shop", with(spec, "moveClaims", json!(true))).await;
+    assert!(!has_had_job(&lab.us));
+
+    lab.hub.refuse_writes(None);
+    lab.settle().await;
+    assert_eq!([&lab.hub, &lab.eu, &lab.us].map(is_suspended), [true, false, true]);
+    assert!(lab.us.history().iter().all(|(plural, job)| plural != "jobs" || job["spec"]["suspend"] == true));
+    assert_eq!(
+        lab.events("LeftRunning"),
+        ["job.batch/train goes on in eu, which has left, so its template is suspended"]
+    );
+
+    lab.hub.patch("jobs", "shop", "train", &json!({"spec": {"suspend": false}}));
+    lab.settle().await;
+    assert!(!is_suspended(&lab.us));
 }

@@ -34,6 +34,7 @@ pub(super) struct Lab {
     pub paused: BTreeSet<&'static str>,
     /// The members whose Clusters are deleted, and wait for the finalizer.
     leaving: BTreeSet<&'static str>,
+    gone: BTreeSet<&'static str>,
     /// Fields of the Clusters' status, by name.
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
@@ -68,6 +69,7 @@ impl Lab {
             drained: BTreeSet::new(),
             paused: BTreeSet::new(),
             leaving: BTreeSet::new(),
+            gone: BTreeSet::new(),
             statuses,
             strains,
             fetch: Arc::new(|_| Box::pin(std::future::ready(Err("no network".to_owned())))),
@@ -89,6 +91,12 @@ impl Lab {
             json!({"finalizers": [crate::cluster::LEAVE_FINALIZER], "deletionTimestamp": "2026-01-01T00:00:00Z"});
         self.hub.patch("clusters", "", name, &json!({"metadata": metadata}));
         self.leaving.insert(name);
+    }
+
+    /// Ends the leave of a member: its Cluster is gone.
+    pub(super) fn remove(&mut self, name: &'static str) {
+        self.depose();
+        self.gone.insert(name);
     }
 
     /// Replaces the Clusters by new ones for the same members.
@@ -114,6 +122,9 @@ impl Lab {
     fn show_members(&self, planner: &mut Planner) {
         let mut candidates = Vec::new();
         for (name, (id, server)) in self.names.into_iter().zip([("eu", &self.eu), ("us", &self.us)]) {
+            if self.gone.contains(name) {
+                continue;
+            }
             let (rest, is_lost) = (server.rest(), self.lost.contains(name));
             let metadata = json!({"name": name, "uid": format!("{name}-{}", self.joins)});
             let mut cluster = json!({"metadata": metadata, "status": self.statuses[name]});
@@ -167,7 +178,8 @@ impl Lab {
 
     /// The namespaces that were decided or planned since the last reports.
     pub(super) fn revisited(&self) -> Vec<String> {
-        self.leader.as_ref().unwrap().dirty.reports.iter().map(ToString::to_string).collect()
+        let dirty = &self.leader.as_ref().unwrap().dirty;
+        dirty.reports.iter().chain(dirty.partial_reports.keys()).map(ToString::to_string).collect()
     }
 
     pub(super) async fn pass(&mut self, time: Duration) {
