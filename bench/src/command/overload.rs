@@ -26,7 +26,6 @@ const PODS_MAX: usize = 1000;
 const AFTERMATH: Duration = Duration::from_secs(45);
 const ROLLOUT_LIMIT: Duration = Duration::from_secs(300);
 const VICTIM_LIMIT: Duration = Duration::from_secs(300);
-const ADMINISTRATOR_PER_SECOND: f64 = 10.0;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Flags {
@@ -90,7 +89,7 @@ async fn overload(flags: &Flags, target: &Target, observer: &Observer, report: &
     };
     let (flood, administered, killed) = tokio::try_join!(
         offer(capacity * f64::from(flags.factor), duration, |number| tenants.request(number)),
-        offer(ADMINISTRATOR_PER_SECOND, duration, |number| load::administer(&admin, number)),
+        load::administer(target.clone(), duration),
         kill,
     )?;
     sleep(AFTERMATH).await;
@@ -111,6 +110,7 @@ async fn overload(flags: &Flags, target: &Target, observer: &Observer, report: &
     report.add("overload: endpoints lost", count(endpoints), "");
     report.add("overload: administrator's p50", administered.latencies.percentile(50), "ms");
     report.add("overload: administrator's p99", administered.latencies.percentile(99), "ms");
+    report.add("overload: administrator's slowest", administered.latencies.percentile(100), "ms");
     report.add("overload: administrator's failures", count(administered.shed + administered.failed), "");
     report.add("overload: killed node NotReady after", (marked - killed).as_secs_f64(), "s");
     for error in [flood.first_error, administered.first_error].into_iter().flatten() {

@@ -23,6 +23,7 @@ const OBJECTS: usize = 64;
 const LIST_EVERY: usize = 5;
 const CAPACITY_CLIENTS: usize = 128;
 const CAPACITY_DURATION: Duration = Duration::from_secs(10);
+const ADMINISTRATOR_PER_SECOND: f64 = 10.0;
 const UNANSWERED_MAX: usize = 30_000;
 const SEND_PERIOD: Duration = Duration::from_millis(5);
 
@@ -83,8 +84,18 @@ pub(super) async fn offer(
     Ok(tally)
 }
 
-/// An administrator reads and writes in turns.
-pub(super) fn administer(admin: &Pool, number: usize) -> Result<(Client, Call)> {
+/// On a thread of its own, so that the time in this program's queue behind the tenants does not count as the server's.
+pub(super) async fn administer(target: Target, duration: Duration) -> Result<Tally> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let work = async move {
+        let admin = Pool::open(&target, 1).await?;
+        offer(ADMINISTRATOR_PER_SECOND, duration, |number| administrators_request(&admin, number)).await
+    };
+    tokio::task::spawn_blocking(move || runtime.block_on(work)).await?
+}
+
+/// Reads and writes in turns.
+fn administrators_request(admin: &Pool, number: usize) -> Result<(Client, Call)> {
     let call = if number.is_multiple_of(2) {
         admin.prepare(Method::GET, "/api/v1/nodes?limit=10", None)?
     } else {
