@@ -4,6 +4,7 @@ import ctypes
 import json
 import os
 import re
+import signal
 import socket
 import subprocess
 import tempfile
@@ -134,3 +135,24 @@ class ControlPlane:
         """Of heaps and stacks. The programs' own pages do not grow with the load."""
         statuses = "".join(Path(f"/proc/{pid}/status").read_text() for pid in self.pids)
         return sum(map(int, re.findall(r"RssAnon:\s*(\d+)", statuses))) / 1024
+
+
+class RealCluster(ControlPlane):
+    """One member and one node with containerd, in network namespaces. Both are measured, but not containerd."""
+
+    def start_ours(self, flags: Iterable[str], has_controllers: bool) -> list[int]:
+        #: The node's folder of static pods.
+        self.manifests = self.home / "manifests"
+        self.manifests.mkdir()
+
+        sizes = ["--members=1", "--nodes=1", f"--node-flags=--pod-manifest-path={self.manifests}"]
+        hold = ["sh", "-c", 'echo "holder $$ $KUBECONFIG"; exec sleep infinity']
+        self.spawn("cluster.log", self.quorate.with_name("quorate-cluster"), *sizes, "--", *hold, QUORATE_BIN=str(self.quorate.resolve()))
+        holder, kubeconfig = until_started("the cluster", lambda: re.search(r"holder (\d+) (.+)\n", (self.home / "cluster.log").read_text())).groups()
+
+        # The cluster ends with its command.
+        self.stack.callback(os.kill, int(holder), signal.SIGTERM)
+
+        self.kubeconfig.symlink_to(kubeconfig)
+        self.client = ["nsenter", f"--target={holder}", "--net", *self.client]
+        return [int(pid) for pid in commands.run("pgrep", "--full", rf"^\S*quorate (server|node) .*{re.escape(str(Path(kubeconfig).parent))}").split()]

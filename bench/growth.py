@@ -7,7 +7,6 @@ import argparse
 from contextlib import ExitStack
 from pathlib import Path
 
-from control_plane import ControlPlane
 from growth_features import FEATURES, Feature
 from growth_trial import CHANGES, Cost, Trial
 
@@ -19,7 +18,7 @@ LEAST_SECONDS, LEAST_MEGABYTES = 0.002, 2
 
 def measure(feature: Feature, size: int, quorate: Path, peers: Path | None) -> Cost:
     with ExitStack() as stack:
-        trial = Trial(ControlPlane(stack, quorate, peers, *feature.flags, has_controllers=feature.has_controllers))
+        trial = Trial(feature.plane(stack, quorate, peers, *feature.flags, has_controllers=feature.has_controllers))
         feature.run(trial, size)
         return trial.cost
 

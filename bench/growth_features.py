@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import day_objects
-from control_plane import ControlPlane, until_started
+from control_plane import ControlPlane, RealCluster, until_started
 from day_objects import Object, new, service
 from growth_trial import Trial
 
@@ -27,14 +27,15 @@ class Feature:
     has_upstream: bool
     has_controllers: bool
     flags: tuple[str, ...]
+    plane: type[ControlPlane]
 
 
 FEATURES: dict[str, Feature] = {}
 
 
-def feature(size: int, *flags: str, has_upstream: bool = True, has_controllers: bool = True) -> Callable[[Run], Run]:
+def feature(size: int, *flags: str, has_upstream: bool = True, has_controllers: bool = True, plane: type[ControlPlane] = ControlPlane) -> Callable[[Run], Run]:
     def register(run: Run) -> Run:
-        FEATURES[run.__name__.replace("_", "-")] = Feature(run, run.__doc__ or "", size, has_upstream, has_controllers, flags)
+        FEATURES[run.__name__.replace("_", "-")] = Feature(run, run.__doc__ or "", size, has_upstream, has_controllers, flags, plane)
         return run
 
     return register
@@ -257,6 +258,65 @@ def custom_resources(trial: Trial, size: int) -> None:
         trial.plane.apply(new("example.com/v1", "Range", name, spec={"least": 1, "most": 2}) for name in names(size))
     for turn in trial.changes():
         trial.plane.kubectl("patch", f"range/app-{turn}", "--type=merge", '--patch={"spec": {"most": 3}}')
+
+
+# A real node
+
+
+def real_pod(name: str, **labels: str) -> Object:
+    spec = {"containers": [{"name": "main", "image": "quorate/probe:1"}], "terminationGracePeriodSeconds": 0}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": labels}, "spec": spec}
+
+
+def policy(name: str, port: int) -> Object:
+    rule = {"from": [{"podSelector": {"matchLabels": {"app": name}}}], "ports": [{"port": port}]}
+    return new("networking.k8s.io/v1", "NetworkPolicy", name, spec={"podSelector": {"matchLabels": {"role": "server"}}, "ingress": [rule]})
+
+
+@feature(50, has_upstream=False, plane=RealCluster)
+def policies(trial: Trial, size: int) -> None:
+    """a node: NetworkPolicies that select its pod; one gets another port"""
+    trial.plane.apply([real_pod("server", role="server")])
+    trial.plane.wait_for(1, "pods", PHASE, "Running")
+    with trial.work():
+        trial.plane.apply(policy(name, 80) for name in names(size))
+    for turn in trial.changes():
+        trial.plane.apply([policy("app-0", 1000 + turn)])
+
+
+@feature(100, has_upstream=False, plane=RealCluster)
+def services(trial: Trial, size: int) -> None:
+    """a node: Services, for its proxy and its DNS; one more"""
+    with trial.work():
+        trial.plane.apply(map(service, names(size)))
+    for turn in trial.changes():
+        trial.plane.apply([service(f"more-{turn}")])
+
+
+@feature(300, has_upstream=False, plane=RealCluster)
+def dns_hosts(trial: Trial, size: int) -> None:
+    """a node: lines of `hosts` in the DNS ConfigMap"""
+    hosts = "".join(f"10.9.{number // 250}.{number % 250 + 1} host-{number}.example\n" for number in range(size))
+    with trial.work():
+        trial.plane.apply(in_namespace("kube-system", [new("v1", "ConfigMap", "quorate-dns", data={"hosts": hosts})]))
+        trial.plane.wait_for(1, "events", "{.reason}", "DNSConfigApplied")
+
+
+@feature(5, has_upstream=False, plane=RealCluster)
+def static_pods(trial: Trial, size: int) -> None:
+    """a node: static pods; one more"""
+    plane = trial.plane
+    assert isinstance(plane, RealCluster)
+
+    def add(more: list[str], running: int) -> None:
+        for name in more:
+            (plane.manifests / f"{name}.json").write_text(json.dumps(real_pod(name)))
+        plane.wait_for(running, "pods", PHASE, "Running")
+
+    with trial.work():
+        add(names(size), size)
+    for turn in trial.changes():
+        add([f"more-{turn}"], size + turn + 1)
 
 
 # helm

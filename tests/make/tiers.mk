@@ -235,7 +235,7 @@ bench-day: root build
 	built=$$(tests/peers/build kube-apiserver etcd kube-controller-manager kube-scheduler client-go) && \
 	  python3 -B bench/day.py $(BUILT)/quorate --peers "$$built" --namespaces $(or $(NAMESPACES),150) --rounds $(or $(ROUNDS),3)
 
-bench-growth: root build
+bench-growth: root tools
 	built=$$(tests/peers/build kube-apiserver etcd kube-controller-manager kube-scheduler client-go) && \
 	  python3 -B bench/growth.py --peers "$$built" $(BUILT)/quorate $(ROWS)
 
