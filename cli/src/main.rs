@@ -37,6 +37,7 @@ fn main() -> ExitCode {
         return command::cni::run();
     }
     process::huge_pages::allow(false);
+    quorate_net::tls::install_provider();
     match std::env::args_os().nth(1) {
         Some(word) if word == quorate_node::fencing::watchdog::ARGUMENT => {
             return quorate_node::fencing::watchdog::main();

@@ -1,4 +1,6 @@
-//! The algorithms of TLS, and the settings of a client. All have ring's algorithms and rustls' default protocol versions.
+//! The algorithms of TLS, and the settings of a client. All have ring's algorithms, ML-KEM and rustls' default protocol versions.
+
+mod hybrid;
 
 use std::io;
 use std::sync::Arc;
@@ -7,6 +9,7 @@ use hyper_rustls::ConfigBuilderExt;
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
@@ -33,9 +36,16 @@ pub enum ClientAuth {
 }
 
 /// The algorithms of every client and server.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the rest of our cryptography is ring's")]
+#[expect(deprecated, reason = "only because ring has no post-quantum key exchange")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let kx_groups = vec![&hybrid::X25519MlKem768, X25519, SECP384R1, SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
+}
+
+/// Gives these algorithms to the libraries that configure their own clients, such as kube. Call it before the first of those.
+pub fn install_provider() {
+    // One that is installed already stays.
+    drop(Arc::unwrap_or_clone(provider()).install_default());
 }
 
 /// `protocols` are offered by ALPN, the preferred one first.
