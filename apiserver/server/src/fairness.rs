@@ -35,6 +35,7 @@ use tokio::sync::oneshot;
 
 use crate::request::Head;
 use crate::respond;
+use crate::wake::when_woken;
 use cost::{Costs, Likeness, Stopwatch};
 use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};
 use dump::Listed;
@@ -185,7 +186,8 @@ impl Fairness {
         if !self.throttle.lock().begin_sample(start) {
             return;
         }
-        tokio::task::yield_now().await;
+        // A request that moves to a task of its own is polled again at once.
+        when_woken(tokio::task::yield_now()).await;
         // When refusals fall behind, they get processor time from the requests that are served.
         let delay = (self.clock.now() - start).max(self.turnstile.take_longest_wait());
         self.events.lock().note_delay(delay, start);

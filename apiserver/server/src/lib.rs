@@ -39,7 +39,7 @@
 //! # Module order
 //! A module imports only from the lines above its own. Up to line 5 none knows the server, and only `call` and later
 //! ones know a `Call`. The one way back up is `Server::handle`, which `start` connects to the chain.
-//! 1. `request`, `revocation`, `memory`, `negotiate`, `binding_guards`, `renewals`, `scale`, `ipv6_ranges`, `unsupported`
+//! 1. `request`, `revocation`, `memory`, `negotiate`, `binding_guards`, `renewals`, `scale`, `ipv6_ranges`, `unsupported`, `wake`
 //! 2. `audit`, `respond`, `pretty`
 //! 3. `fairness`, `openapi`, `present`
 //! 4. `aggregate`, `compress`, `config`
@@ -95,4 +95,5 @@ mod start;
 mod subresource;
 mod unsupported;
 pub mod verb;
+mod wake;
 mod zpages;

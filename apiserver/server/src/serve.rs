@@ -8,6 +8,7 @@ mod intake;
 mod meter;
 mod shares;
 mod slots;
+mod streams;
 mod write_timeout;
 
 use std::convert::Infallible;
@@ -16,9 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use http::header::{CONNECTION, HOST};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
@@ -45,8 +45,10 @@ use crate::memory::{self, Budget, Limit, Rank, STREAM_WINDOW_BYTES};
 use crate::request::deadline::ReadWithin;
 use crate::respond;
 use crate::server::Server;
+use crate::wake::when_woken;
 use shares::Shares;
 use slots::{Slot, Slots};
+use streams::Streams;
 
 /// Connections that wait to be accepted. Beyond it the kernel drops them, and their clients try again only after a second.
 const BACKLOG: i32 = 1024;
@@ -280,11 +282,13 @@ impl Connection {
         let intake = &seen.intake;
         let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint), Arc::clone(intake));
         let stream = coalesce::Corked::new(stream, is_http2, open);
+        let streams = Streams::new(self.server.env().clock.clone());
         let service = service_fn(|mut request: Request<Incoming>| {
+            streams.expect(&request);
             request.extensions_mut().insert(peer.clone());
             intake.admit(self.begin(request, seen, stream.clone()))
         });
-        let builder = builder(&self.server);
+        let builder = builder(&self.server, streams.clone());
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut connection = std::pin::pin!(connection);
         let farewell = when_woken(async {
@@ -348,11 +352,6 @@ impl Connection {
     }
 }
 
-/// Polls `rare` only when it has been woken itself, so that the task's other turns take none of its locks.
-async fn when_woken(rare: impl Future<Output = ()>) {
-    FuturesUnordered::from_iter([rare]).next().await;
-}
-
 async fn answer(server: Server, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     // In HTTP/1.1 the task still has the deadline of the answer before.
     write_timeout::set(None);
@@ -403,8 +402,8 @@ fn set_options(stream: &TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-fn builder(server: &Server) -> auto::Builder<write_timeout::Streams> {
-    let mut builder = auto::Builder::new(write_timeout::Streams(server.env().clock.clone()));
+fn builder(server: &Server, streams: Streams) -> auto::Builder<Streams> {
+    let mut builder = auto::Builder::new(streams);
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -9,8 +9,6 @@ use std::task::Poll;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hyper::rt::Executor;
-use hyper_util::rt::TokioExecutor;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
@@ -37,14 +35,4 @@ pub(super) async fn until_due(clock: Clock, mut work: impl Future<Output = ()> +
         sleep.poll_unpin(context).map(|()| tracing::debug!("a client that does not read its answer is left"))
     });
     DUE.scope(Cell::new(None), watched).await;
-}
-
-/// Runs each stream of an HTTP/2 connection under [`until_due`]. Streams end with their connection.
-#[derive(Clone, Debug)]
-pub(super) struct Streams(pub(super) Clock);
-
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
-    fn execute(&self, stream: F) {
-        TokioExecutor::new().execute(until_due(self.0.clone(), stream.boxed()));
-    }
 }
