@@ -14,6 +14,7 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
+	typedcore "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 )
 
@@ -57,6 +58,23 @@ func getPods(ctx context.Context, config *rest.Config, namespace string) {
 	})
 }
 
+// Resumes as an informer does, since a server may end a watch that falls behind.
+func follow(ctx context.Context, configMaps typedcore.ConfigMapInterface, watcher watch.Interface, from meta.ListOptions) {
+	for seen := 0; seen < watchedObjects; {
+		switch event, isOpen := <-watcher.ResultChan(); {
+		case !isOpen:
+			fmt.Println("a watch has ended, and is resumed")
+			watcher = must(configMaps.Watch(ctx, from))
+		case event.Type == watch.Added:
+			from.ResourceVersion = event.Object.(*core.ConfigMap).ResourceVersion
+			seen++
+		default:
+			panic(fmt.Sprintf("a watcher got %q: %v", event.Type, event.Object))
+		}
+	}
+	watcher.Stop()
+}
+
 // Each watcher must see each new ConfigMap.
 func feedWatchers(ctx context.Context, config *rest.Config, namespace string) {
 	configMaps := kubernetes.NewForConfigOrDie(config).CoreV1().ConfigMaps(namespace)
@@ -72,15 +90,9 @@ func feedWatchers(ctx context.Context, config *rest.Config, namespace string) {
 			client = kubernetes.NewForConfigOrDie(own)
 		}
 
-		watcher := must(client.CoreV1().ConfigMaps(namespace).Watch(ctx, from))
-		group.Go(func() {
-			defer watcher.Stop()
-			for range watchedObjects {
-				if event := <-watcher.ResultChan(); event.Type != watch.Added {
-					panic(fmt.Sprintf("a watcher got %q: %v", event.Type, event.Object))
-				}
-			}
-		})
+		watched := client.CoreV1().ConfigMaps(namespace)
+		watcher := must(watched.Watch(ctx, from))
+		group.Go(func() { follow(ctx, watched, watcher, from) })
 	}
 
 	inParallel(watchedObjects, func(int) {
