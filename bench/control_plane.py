@@ -108,7 +108,8 @@ class ControlPlane:
         """The fields of each object, kept current. Polling would add to the server's CPU."""
         states: dict[str, str] = {}
         template = "{.type} {.object.metadata.namespace}/{.object.metadata.name} " + fields.replace("{.", "{.object.") + '{"\\n"}'
-        words = ["get", resource, "-A", "--watch", "--output-watch-events", f"-o=jsonpath={template}", *flags]
+        # Of a list with several pages, kubectl would print each page as one object.
+        words = ["get", resource, "-A", "--watch", "--chunk-size=0", "--output-watch-events", f"-o=jsonpath={template}", *flags]
 
         def follow(lines: Any) -> None:
             for line in lines:

@@ -1,11 +1,12 @@
 """An ordinary day: kubectl, helm and client-go install, update, read, drain and delete many small applications on simulated nodes.
 
-It prints the control plane's CPU in each phase, and the requests that replace one pod. See --help.
+It prints the control plane's CPU in each phase, and the requests that replace one pod.
 """
 
 import argparse
 import itertools
 import re
+import signal
 import statistics
 import sys
 import time
@@ -213,6 +214,9 @@ def print_table(title: str, ours: list[dict[str, float]], upstream: list[dict[st
 
 
 def main() -> None:
+    # So that the control planes and their files end too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("quorate", type=Path)
     parser.add_argument("--peers", type=Path, help="also run upstream's control plane, from this folder of tests/peers/build")

@@ -1,9 +1,11 @@
-"""Runs each feature at a usual size and at ten times that, and prints how its CPU and memory grow. See --help.
+"""Runs each feature at a usual size and at ten times that, and prints how its CPU and memory grow.
 
 The goals: ten times the work costs at most 13 times as much, and one change at most twice as much.
+The rows of a node need root, containerd, and `quorate-cluster` beside QUORATE.
 """
 
 import argparse
+import signal
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -42,9 +44,13 @@ def comparison(ours: Cost, upstream: Cost) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    # So that the control planes and their files end too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+    rows = "\n".join(f"  {name:18}{feature.title}" for name, feature in FEATURES.items())
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"rows (the work; one change):\n{rows}", formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quorate", type=Path)
-    parser.add_argument("rows", nargs="*", choices=FEATURES, metavar="ROW", help=f"only some of: {', '.join(FEATURES)}")
+    parser.add_argument("rows", nargs="*", choices=FEATURES, metavar="ROW", help="by default all")
     parser.add_argument("--peers", type=Path, help="also run the larger size on upstream's control plane, from this folder of tests/peers/build")
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes")
     options = parser.parse_args()

@@ -65,7 +65,7 @@ pub(crate) struct Retrying {
     /// Since the back-off was last reset.
     attempts: u32,
     attempt_started: Instant,
-    /// The last failure was 410 Gone.
+    /// It has got 410 Gone since the last event of a watch.
     has_expired: bool,
     /// When the server last ended the watch, unless an event has come since.
     last_end: Option<Instant>,
@@ -122,7 +122,8 @@ impl Retrying {
             // An overloaded server's lists expire before their watches start. If a list reset the back-off, by its
             // success or by its duration, the clients would keep that server overloaded.
             Event::InitApply(_) | Event::InitDone if self.has_expired => self.attempt_started = self.env.clock.now(),
-            Event::InitApply(_) | Event::InitDone | Event::Apply(_) | Event::Delete(_) => self.attempts = 0,
+            Event::InitApply(_) | Event::InitDone => self.attempts = 0,
+            Event::Apply(_) | Event::Delete(_) => (self.attempts, self.has_expired) = (0, false),
         }
     }
 
@@ -173,7 +174,7 @@ impl Retrying {
     /// Reports the failure, and schedules the next attempt.
     async fn fail(&mut self, failure: Failure) -> Failure {
         self.health.fail(&failure, self.env.clock.now());
-        self.has_expired = failure.is_expired();
+        self.has_expired |= failure.is_expired();
         if (self.relist_if)(&failure) {
             self.state = State::Start;
         }

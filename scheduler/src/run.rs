@@ -353,8 +353,11 @@ impl Scheduler {
         match change {
             Change::Node(node) => {
                 let turned = self.view.node(&node.name).map_or(FilterSet::ALL, |state| state.node.turned_by(&node));
+                // A pod that waits for room on this node may now have to preempt on another.
+                let is_awaited =
+                    turned != FilterSet::default() && self.view.preemption.nominated(&node.name).next().is_some();
                 self.view.put_node(*node);
-                self.wake(turned);
+                self.wake(if is_awaited { FilterSet::ALL } else { turned });
             }
             Change::Pod(pod) => self.learn_pod(*pod),
             Change::Namespace(name, labels) => {

@@ -184,8 +184,6 @@ pub(super) struct Planner {
     quarantine: Arc<Quarantine<Arc<str>>>,
     fitting: unschedulable::Fitting,
     unplaced: unplaced::Unplaced,
-    /// While members are being read: the time before which each namespace is not reported again.
-    report_pauses: BTreeMap<Arc<str>, Instant>,
     autoscaled: Autoscaled,
     fetch: Fetch,
     scope: Scope,
@@ -271,7 +269,6 @@ impl Planner {
             quarantine: Arc::new(Quarantine::new("placement", &rest.env().clock)),
             fitting: unschedulable::Fitting::default(),
             unplaced: BTreeMap::new(),
-            report_pauses: BTreeMap::new(),
             autoscaled,
             fetch,
             scope: scope.clone(),

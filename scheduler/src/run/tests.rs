@@ -443,3 +443,17 @@ async fn a_node_that_takes_fewer_pods_than_before_wakes_none() {
     }
     stage.close().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cordon_wakes_the_pod_that_is_nominated_to_the_node() {
+    let mut stage = stage(client(|_| None));
+    stage.learn(pod("placed", "placed", "n", "1"));
+    stage.learn(pod("high", "high", "", "1"));
+    assert_eq!(stage.decide(), 0);
+    stage.pass(INITIAL_BACKOFF).await;
+
+    stage.scheduler.view.preemption.nominate(&pod("high", "high", "", "1"), "n");
+    stage.scheduler.learn(Change::Node(Box::new(NodeInfo { unschedulable: true, ..node("n") })));
+    assert_eq!(stage.scheduler.queue.lengths(), (1, 0, 0));
+    stage.close().await;
+}

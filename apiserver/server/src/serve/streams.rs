@@ -4,6 +4,7 @@
 //! leave in a write of its own: a quarter of its cost, for a client that sends few requests at a time, as Go's does. So a read
 //! begins in the connection's task, and gets its own only if it has to wait.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -35,9 +36,10 @@ impl Streams {
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
-    /// Streams end with their connection.
+    /// Streams end with their connection. A panic, which its hook has logged, ends only its stream.
     fn execute(&self, stream: F) {
-        let mut stream = until_due(self.clock.clone(), stream.boxed()).boxed();
+        let mut stream =
+            AssertUnwindSafe(until_due(self.clock.clone(), stream.boxed())).catch_unwind().map(drop).boxed();
 
         // The task's budget keeps a flood of reads from holding its thread.
         let begins_here =
@@ -68,6 +70,8 @@ mod tests {
             });
         };
 
+        streams.expect(&Request::get("/api").body(()).unwrap());
+        streams.execute(async { panic!("as this test wants") });
         request(Method::POST, false);
         request(Method::GET, true);
         assert_eq!(answered.len(), 0);

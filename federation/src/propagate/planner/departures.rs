@@ -166,8 +166,12 @@ impl Planner {
         let object = template.reference();
         let write = async move {
             let result = rest.patch(&path, &patch).await;
-            if result.is_ok() {
-                record_event(&rest, &object, Severity::Warning, "LeftRunning", &message).await;
+            match &result {
+                Ok(_) => record_event(&rest, &object, Severity::Warning, "LeftRunning", &message).await,
+                Err(error) if error.is_refused() && !error.is_conflict() => {
+                    tracing::warn!(%error, template = path, "cannot keep a template from starting twice, so it stays where it is");
+                }
+                Err(_) => {}
             }
             settle(&rest, result).await
         };

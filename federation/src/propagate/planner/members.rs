@@ -44,11 +44,6 @@ impl Peer {
         self.member.reach == Reach::Unreachable || self.link.copies.lock().is_complete()
     }
 
-    /// Its first list of copies, or the one after an outage, is still to come.
-    pub(super) fn is_being_read(&self) -> bool {
-        self.member.reach != Reach::Unreachable && !self.is_read
-    }
-
     /// The member is leaving, and has asked for its copies to be deleted.
     pub(super) fn is_purging(&self) -> bool {
         is_purging(&self.member)

@@ -8,8 +8,7 @@ use futures::FutureExt;
 use quorate_api::patch::merge::diff;
 use serde_json::{Value, json};
 
-use super::members::Peer;
-use super::{Inputs, Planner, REPORT_INTERVAL, Unit, UnitState, WARM_UP};
+use super::{Inputs, Planner, Unit, UnitState};
 use crate::client::{Client, Error, Resource, Severity, items, record_event, text};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::members::Reach;
@@ -33,9 +32,6 @@ const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaS
 const EXPECTED: [&str; 7] =
     ["ClaimsUnknown", "Pending", "DeletionPending", "NotReady", "RolloutPending", "RollingOut", "AwaitingApproval"];
 const RETRY: Duration = Duration::from_millis(500);
-/// While members are being read, a namespace's next report waits this many times as long as its last one took. Each
-/// member that is read asks for a report of all members, which would take the processor from reading the others.
-const PAUSE_WHILE_READING: u32 = 20;
 
 impl Inputs {
     fn build_report(&self, namespace: &str, name: &PolicyName, unit: &Unit, awaited: &str) -> Report {
@@ -165,31 +161,14 @@ impl Planner {
             objects.entry(Arc::clone(&key.namespace)).or_default().push(key);
         }
 
-        let clock = self.inputs.hub.rest.env().clock.clone();
-        if !self.report_pauses.is_empty() {
-            let is_reading = self.inputs.peers.values().any(Peer::is_being_read);
-            self.report_pauses.retain(|_, until| is_reading && *until > clock.now());
-        }
-
         let mut due = std::mem::take(&mut self.dirty.partial_reports);
         due.extend(std::mem::take(&mut self.dirty.reports).into_iter().map(|it| (it, Changed::Anything)));
         let mut dependents = 0;
         for (namespace, changed) in due {
-            if self.report_pauses.contains_key(&namespace) {
-                self.dirty.reports.insert(namespace);
-                continue;
-            }
-
-            let started = clock.now();
             let objects = objects.remove(&namespace).unwrap_or_default();
             self.for_namespace(&namespace, |planner| {
                 dependents += planner.report_namespace(&namespace, changed, &objects);
             });
-
-            let pause = WARM_UP.min((clock.now() - started) * PAUSE_WHILE_READING);
-            if pause > REPORT_INTERVAL {
-                self.report_pauses.insert(namespace, clock.now() + pause);
-            }
         }
 
         for name in std::mem::take(&mut self.dirty.policy_statuses) {
