@@ -114,6 +114,21 @@ impl FilterSet {
     pub(crate) fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
+
+    /// The rules that a node's change may turn in favour of a pending pod. Images only weigh.
+    pub(crate) fn turned_by(old: &NodeInfo, new: &NodeInfo) -> Self {
+        let has_lost_taint = old.taints.iter().any(|taint| !new.taints.contains(taint));
+        let is_uncordoned = old.unschedulable && !new.unschedulable;
+
+        if has_lost_taint || is_uncordoned || old.labels != new.labels || old.allocatable != new.allocatable {
+            Self::ALL
+        } else if old.taints == new.taints && old.unschedulable == new.unschedulable {
+            Self::default()
+        } else {
+            // The node takes fewer pods than before, but its domain may no longer count as the emptiest.
+            Self::new(&[Filter::TopologySpread])
+        }
+    }
 }
 
 // === impl Status ===

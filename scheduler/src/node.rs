@@ -6,7 +6,6 @@ use quorate_api::placement;
 use quorate_api::requests::Resources;
 use serde_json::Value;
 
-use crate::filter::{Filter, FilterSet};
 use crate::pod::{Unreadable, string_map};
 
 pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -62,20 +61,5 @@ impl NodeInfo {
             allocatable: Resources::from_json(node.pointer("/status/allocatable"))?,
             images: names.filter_map(|name| name.as_str().map(str::to_owned)).collect(),
         })
-    }
-
-    /// The rules that the node's change to `new` may turn in favour of a pending pod. Images only weigh.
-    pub(crate) fn turned_by(&self, new: &Self) -> FilterSet {
-        let has_lost_taint = self.taints.iter().any(|taint| !new.taints.contains(taint));
-        let is_uncordoned = self.unschedulable && !new.unschedulable;
-
-        if has_lost_taint || is_uncordoned || self.labels != new.labels || self.allocatable != new.allocatable {
-            FilterSet::ALL
-        } else if self.taints == new.taints && self.unschedulable == new.unschedulable {
-            FilterSet::default()
-        } else {
-            // The node takes fewer pods than before, but its domain may no longer count as the emptiest.
-            FilterSet::new(&[Filter::TopologySpread])
-        }
     }
 }

@@ -352,7 +352,8 @@ impl Scheduler {
     fn learn(&mut self, change: Change) {
         match change {
             Change::Node(node) => {
-                let turned = self.view.node(&node.name).map_or(FilterSet::ALL, |state| state.node.turned_by(&node));
+                let turned =
+                    self.view.node(&node.name).map_or(FilterSet::ALL, |state| FilterSet::turned_by(&state.node, &node));
                 // A pod that waits for room on this node may now have to preempt on another.
                 let is_awaited =
                     turned != FilterSet::default() && self.view.preemption.nominated(&node.name).next().is_some();
