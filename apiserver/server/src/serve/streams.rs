@@ -58,7 +58,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_bounded_number_of_reads_is_answered_in_the_connections_turn() {
-        let (streams, (answer, mut answered)) = (Streams::new(Clock::real()), mpsc::channel(1000));
+        let streams = Streams::new(Clock::real());
+        let (answer, mut answered) = mpsc::channel(1000);
         let request = |method: Method, waits: bool| {
             streams.expect(&Request::builder().method(method).uri("/api/v1/pods").body(()).unwrap());
             let answer = answer.clone();

@@ -138,7 +138,9 @@ impl<P: Projection> Follower<P> {
             tokio::select! {
                 (batch, index) = next.map(|(batch, index, _others)| (batch, index)) => {
                     let (group, plural) = P::SOURCES[index];
-                    let (home, batch) = (Home::new(group, plural), batch.map_err(Status::internal)?);
+                    let home = Home::new(group, plural);
+                    let batch = batch.map_err(Status::internal)?;
+
                     for event in &batch.events {
                         self.absorb(&home, plural, event);
                     }

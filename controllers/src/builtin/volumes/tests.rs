@@ -88,7 +88,10 @@ fn claims_spread_over_equal_volumes() {
 
 #[test]
 fn a_free_volume_wakes_one_claim_and_more_only_while_none_takes_it() {
-    let (cache, binder, key) = (Cache::default(), Binder::default(), ObjectKey::cluster("v"));
+    let cache = Cache::default();
+    let binder = Binder::default();
+    let key = ObjectKey::cluster("v");
+
     for number in 0..30 {
         let size = if number < 20 { "2Gi" } else { "9Gi" };
         let metadata = json!({"name": format!("c{number}"), "namespace": "a", "uid": format!("u{number}")});

@@ -175,8 +175,10 @@ async fn after_the_loss_of_a_crowded_member_the_feeds_return_before_the_watches(
 #[tokio::test]
 async fn requests_do_not_hurry_the_nodes_of_a_lost_member_into_returning_together() {
     let mut rig = Rig::connected(PAUSE_MAX, 1).await;
-    let (uplink, link) = (Arc::clone(&rig.keeper.uplink), rig.keeper.current().unwrap());
-    let (clock, hurried) = (&uplink.env.clock, rig.keeper.hurried());
+    let uplink = Arc::clone(&rig.keeper.uplink);
+    let link = rig.keeper.current().unwrap();
+    let clock = &uplink.env.clock;
+    let hurried = rig.keeper.hurried();
     tokio::time::pause();
 
     let mut delays = Vec::new();
