@@ -125,6 +125,21 @@ async fn lists_that_expire_before_their_watches_get_rarer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failed_list_between_two_expiries_does_not_reset_the_back_off() {
+    let (_, listed) = list(json!({"resourceVersion": "3"}), json!([]));
+    let (_, expired) = watch(&[("ERROR", json!({"code": 410}))]);
+    let listed = (200, "", listed.as_str());
+    let expired = (200, "", expired.as_str());
+    let (client, seen) = client::tests::served(&[listed, expired, (500, "", "{}"), listed, expired, listed]);
+    let retry = Retry { jitter: 0.0, ..Retry::between(Duration::from_secs(1), Duration::from_secs(30)) };
+
+    let results = config_maps(client.kube()).retry(retry).results::<Value>();
+    results.filter(|result| std::future::ready(matches!(result, Ok(Event::InitDone)))).take(3).count().await;
+
+    assert_eq!(seen().iter().map(|seen| seen.at.as_secs()).collect::<Vec<_>>(), [0, 0, 1, 3, 3, 7]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn progress_counts_an_event_once_the_next_is_asked_for() {
     let (_, listed) = list(json!({"resourceVersion": "3"}), json!([object("a", 1)]));
     let modified = format!("{{\"type\":\"MODIFIED\",\"object\":{}}}\n", object("a", 4));
