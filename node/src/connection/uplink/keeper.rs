@@ -23,9 +23,8 @@ const PAUSE_JITTER: f64 = 0.2;
 /// return over it.
 const HURRIED_PART: u32 = 30;
 const HURRIED_MIN: Duration = Duration::from_millis(50);
-/// Once a node is connected again, its watches wait for a random part of this many times as long. Each watch costs three
-/// requests then: the one that is refused as too old, a list, and the new watch.
-const WATCHES_SPREAD: f64 = 1.5;
+/// Their watches follow after that time, and are spread over this many times as long.
+const WATCHES_SPREAD: u32 = 5;
 /// The wait for a handshake doubles up to this while no member can be reached: they may be busy with other nodes' handshakes.
 const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(12);
 /// What is under way on a connection that still works has this long to finish after it was replaced.
@@ -118,10 +117,6 @@ impl Keeper {
     /// It grows with the number of the member's nodes: 10 s for 10,000.
     fn hurried(&self) -> Duration {
         (self.pause / HURRIED_PART).max(HURRIED_MIN)
-    }
-
-    fn random_part(&self, whole: Duration) -> Duration {
-        self.uplink.env.random.jitter(whole, 1.0).saturating_sub(whole)
     }
 
     /// How long an answer may take. A member with many nodes may be slow because all are returning, and each new connection
@@ -259,8 +254,9 @@ impl Keeper {
         self.postpone_rebalance();
         let member = link.target.member.clone();
         if self.uplink.link.borrow().is_some() && (grace.is_zero() || self.current().is_none()) {
-            let wait = self.random_part(self.hurried().saturating_sub(HURRIED_MIN).mul_f64(WATCHES_SPREAD));
-            *self.uplink.watches_from.lock() = Some(self.uplink.env.clock.now() + wait);
+            let env = &self.uplink.env;
+            let wait = env.random.jitter(self.hurried().saturating_sub(HURRIED_MIN), WATCHES_SPREAD.into());
+            *self.uplink.watches_from.lock() = Some(env.clock.now() + wait);
         }
         if let Some(old) = self.uplink.link.send_replace(Some(Arc::new(link))) {
             if old.target.member != member {
@@ -329,7 +325,7 @@ impl Keeper {
         // Whatever has ended the rest: every node's requests ask for a probe within moments of the loss. Later attempts
         // follow at a nearly fixed interval, and so stay spread.
         if current.is_some() && self.current().is_none() {
-            clock.sleep(self.random_part(hurried)).await;
+            clock.sleep(env.random.jitter(hurried, 1.0).saturating_sub(hurried)).await;
         }
     }
 }

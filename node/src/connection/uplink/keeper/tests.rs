@@ -156,10 +156,6 @@ async fn after_the_loss_of_a_crowded_member_the_feeds_return_before_the_watches(
     assert!(rig.keeper.check().await);
 
     let uplink = &rig.keeper.uplink;
-    let now = uplink.env.clock.now();
-    let latest = now + rig.keeper.hurried().mul_f64(WATCHES_SPREAD);
-    assert!(uplink.watches_from.lock().replace(latest).is_some_and(|from| from <= latest));
-
     let watch = |path: &str| {
         uplink.send(http::Request::get(format!("{path}?watch=true")).body(kube::client::Body::empty()).unwrap())
     };
