@@ -100,10 +100,7 @@ impl Items {
     }
 
     async fn step_with(mut self, walk: &mut Walk, reserved: Reserved) -> Result<Self, Status> {
-        // Most lists are short, and a whole chunk would be new pages for them.
-        if self.count > 0 {
-            self.out.own.reserve_exact(CHUNK_BYTES);
-        }
+        self.out.own.reserve_exact(CHUNK_BYTES);
         let mut items = walk.step(self, STEP_BYTES).await?;
         items.out.charge(reserved.into_buffer());
         Ok(items)
