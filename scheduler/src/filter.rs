@@ -88,6 +88,12 @@ pub(crate) fn fit_error(nodes: usize, reasons: &BTreeMap<String, usize>) -> Stri
     format!("0/{nodes} nodes are available:{texts}")
 }
 
+/// False if the pod cannot run on the node whatever room it has, and its own rules look at no other node.
+pub(crate) fn may_depend_on(pod: &PodInfo, node: &NodeInfo) -> bool {
+    let has_neighbours = !(pod.affinity.required.is_empty() && pod.affinity.required_anti.is_empty());
+    pod.is_in_group() || has_neighbours || !pod.spread.is_empty() || node_affinity::matches(pod, node)
+}
+
 // === impl FilterSet ===
 
 impl FilterSet {

@@ -146,8 +146,13 @@ impl Queue {
 
     /// Something has changed that may turn these rules: whom they kept is tried again, each pod after its back-off.
     pub(crate) fn wake(&mut self, rules: FilterSet, now: Instant) {
+        self.wake_if(rules, now, |_| true);
+    }
+
+    /// As [`Self::wake`], for a change that concerns only some pods.
+    pub(crate) fn wake_if(&mut self, rules: FilterSet, now: Instant, is_concerned: impl Fn(&PodKey) -> bool) {
         let kept = self.unschedulable.iter().filter(|(kept_by, _)| kept_by.intersects(rules));
-        let woken: Vec<PodKey> = kept.flat_map(|(_, keys)| keys.iter().cloned()).collect();
+        let woken: Vec<PodKey> = kept.flat_map(|(_, keys)| keys).filter(|key| is_concerned(key)).cloned().collect();
         let longest = if self.entries.len() <= FEW { INITIAL_BACKOFF } else { MAX_BACKOFF };
         for key in woken {
             let Some(entry) = self.remove(&key) else { continue };

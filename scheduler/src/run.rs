@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
-use crate::filter::{Filter, FilterSet};
+use crate::filter::{self, Filter, FilterSet};
 use crate::link::Link;
 use crate::metrics::Metrics;
 use crate::node::NodeInfo;
@@ -352,13 +352,8 @@ impl Scheduler {
     fn learn(&mut self, change: Change) {
         match change {
             Change::Node(node) => {
-                let turned =
-                    self.view.node(&node.name).map_or(FilterSet::ALL, |state| FilterSet::turned_by(&state.node, &node));
-                // A pod that waits for room on this node may now have to preempt on another.
-                let is_awaited =
-                    turned != FilterSet::default() && self.view.preemption.nominated(&node.name).next().is_some();
+                self.wake_for_node(&node);
                 self.view.put_node(*node);
-                self.wake(if is_awaited { FilterSet::ALL } else { turned });
             }
             Change::Pod(pod) => self.learn_pod(*pod),
             Change::Namespace(name, labels) => {
@@ -390,6 +385,25 @@ impl Scheduler {
                 }
                 self.listed.insert(source);
             }
+        }
+    }
+
+    /// The view still has the node's former state.
+    fn wake_for_node(&mut self, node: &NodeInfo) {
+        let Some(old) = self.view.node(&node.name) else { return self.wake(FilterSet::ALL) };
+        let turned = FilterSet::turned_by(&old.node, node);
+
+        // A pod that waits for room on this node may now have to preempt on another.
+        if turned != FilterSet::default() && self.view.preemption.nominated(&node.name).next().is_some() {
+            return self.wake(FilterSet::ALL);
+        }
+
+        let is_concerned = |key: &PodKey| self.pending.get(key).is_none_or(|pod| filter::may_depend_on(pod, node));
+        self.queue.wake_if(turned, self.env.clock.now(), is_concerned);
+
+        // The node's pods may now stand in another domain, where they keep others away by their own rules.
+        if old.node.labels != node.labels {
+            self.wake(FilterSet::NEIGHBOURS);
         }
     }
 

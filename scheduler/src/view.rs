@@ -3,6 +3,7 @@
 
 pub(crate) mod row;
 pub(crate) mod selection;
+mod services;
 pub(crate) mod symbol;
 pub(crate) mod tally;
 
@@ -15,6 +16,7 @@ use serde_json::Value;
 
 use self::row::{Names, Row, image_name};
 use self::selection::{Selection, Selections};
+use self::services::Services;
 use self::tally::{Held, Index, Place, Query, Tally};
 use crate::constraint::selector;
 use crate::devices::Devices;
@@ -113,8 +115,7 @@ pub(crate) struct View {
     homeless: BTreeMap<String, BTreeMap<PodKey, PodInfo>>,
     /// The labels of each namespace.
     namespaces: BTreeMap<String, BTreeMap<String, String>>,
-    /// The selector of each service that has one.
-    services: BTreeMap<PodKey, BTreeMap<String, String>>,
+    services: Services,
     /// Volume claims.
     claims: BTreeMap<PodKey, Claim>,
     /// Storage classes whose claims wait for their first pod.
@@ -391,10 +392,7 @@ impl View {
 
     /// A service without a selector selects no pods.
     pub(crate) fn put_service(&mut self, key: PodKey, selector: Option<&Value>) {
-        match selector.filter(|selector| selector.is_object()) {
-            Some(selector) => drop(self.services.insert(key, string_map(Some(selector)))),
-            None => self.remove_service(&key),
-        }
+        self.services.put(key, string_map(selector));
     }
 
     pub(crate) fn remove_service(&mut self, key: &PodKey) {
@@ -441,12 +439,9 @@ impl View {
     /// What pods of the pod's sort have in common: the selectors of the services that select it and of its owner
     /// (upstream's `DefaultSelector`). Selects everything if there are none.
     pub(crate) fn default_selector(&self, pod: &PodInfo) -> LabelSelector {
-        let first = (pod.namespace().to_owned(), String::new());
-        let services = self.services.range(first..).take_while(|((namespace, _), _)| namespace == pod.namespace());
-        let selecting = services.filter(|(_, own)| own.iter().all(|(key, value)| pod.labels.get(key) == Some(value)));
-        let labels: BTreeMap<&String, &String> = selecting.flat_map(|(_, own)| own).collect();
+        let labels = self.services.selecting(pod.namespace(), &pod.labels).flatten();
         let labels: serde_json::Map<String, Value> =
-            labels.into_iter().map(|(key, value)| (key.clone(), Value::from(value.as_str()))).collect();
+            labels.map(|(key, value)| (key.clone(), Value::from(value.as_str()))).collect();
         let mut requirements = LabelSelector::from_map(StringMap::of(&labels)).requirements().to_vec();
         let owner = pod.controller.as_ref().and_then(|owner| {
             let key = (pod.namespace().to_owned(), owner.name.clone());

@@ -12,6 +12,6 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 /// Whether selector and required affinity let the pod onto the node.
-fn matches(pod: &PodInfo, node: &NodeInfo) -> bool {
+pub(super) fn matches(pod: &PodInfo, node: &NodeInfo) -> bool {
     chooses_node(&pod.spec, &node.name, &node.labels)
 }

@@ -457,3 +457,28 @@ async fn a_cordon_wakes_the_pod_that_is_nominated_to_the_node() {
     assert_eq!(stage.scheduler.queue.lengths(), (1, 0, 0));
     stage.close().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_label_wakes_only_the_pods_that_it_may_help() {
+    let spread = json!([{"topologyKey": "zone", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]);
+    let specs = [
+        ("ssd", json!({"nodeSelector": {"disk": "ssd"}})),
+        ("tape", json!({"nodeSelector": {"disk": "tape"}})),
+        ("spread", json!({"nodeSelector": {"disk": "tape"}, "topologySpreadConstraints": spread})),
+    ];
+    let mut stage = stage(client(|_| None));
+    for (name, mut spec) in specs {
+        spec["schedulerName"] = "default-scheduler".into();
+        let pod = json!({"metadata": {"name": name, "namespace": "a", "uid": name}, "spec": spec});
+        stage.learn(PodInfo::from_json(&pod).unwrap());
+    }
+    assert_eq!(stage.decide(), 0);
+    stage.pass(INITIAL_BACKOFF).await;
+
+    for (disk, woken) in [("floppy", 1), ("ssd", 2)] {
+        let labels = BTreeMap::from([("disk".to_owned(), disk.to_owned())]);
+        stage.scheduler.learn(Change::Node(Box::new(NodeInfo { labels, ..node("n") })));
+        assert_eq!(stage.scheduler.queue.lengths(), (woken, 0, 3 - woken));
+    }
+    stage.close().await;
+}
