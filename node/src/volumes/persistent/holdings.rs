@@ -62,8 +62,19 @@ impl Persistent {
         // The watch may still show the store from before a restore, and the roll call must come with all holdings.
         let current = if changes.is_empty() { None } else { Some(self.current_annotations().await?) };
         let holdings = self.on_disk(ALL, directories::holdings).await?;
+        let moved = holdings.len();
         changes.extend(listing_changes(holdings, current.as_ref().unwrap_or(watched)));
-        if changes.is_empty() { Ok(()) } else { self.annotate(changes.into()).await }
+        if changes.is_empty() {
+            return Ok(());
+        }
+
+        if moved > HOLDINGS_MAX {
+            tracing::warn!(
+                "this node knows of {moved} volumes that have moved, and its Node lists only {HOLDINGS_MAX}; after a \
+                 restore of the store, newer data of the others is found only through their backups"
+            );
+        }
+        self.annotate(changes.into()).await
     }
 
     async fn confirm_cluster(&self, cluster: &str) {
