@@ -65,30 +65,33 @@ impl Inputs {
     pub(super) fn left_running_in(&self, template: &Template, unit: &Unit) -> Option<String> {
         unit.policy.as_ref().filter(|policy| policy.spec.move_claims && may_start(template))?;
         let record = unit.decision.as_ref()?;
-        let home = record.pinned.get(&template.key.to_string())?;
+        let object = template.key.to_string();
+        // A pin goes once it names the assigned clusters, even if those are namesakes.
+        let is_apart = record.pinned.contains_key(&object) || self.namesake(record, &object).is_some();
+        let home = record.placed(&object).filter(|_| is_apart)?;
 
-        let is_member = |name: &String| {
-            let id = record.identities.get(name);
-            self.peers.contains_key(name)
-                || self.peers.values().any(|it| Some(&it.member.cluster.status.cluster_id) == id)
+        let is_member = |name: &String| match record.identities.get(name) {
+            Some(id) => self.peers.values().any(|it| it.member.cluster.status.cluster_id == *id),
+            None => self.peers.contains_key(name),
         };
         let names = || home.iter().map(|assignment| &assignment.name);
         (!names().any(is_member)).then(|| listed(names(), ", "))
+    }
+
+    /// The unit's templates that are [left running](Self::left_running_in), and where.
+    pub(super) fn left_running(&self, namespace: &str, unit: &Unit) -> impl Iterator<Item = (Arc<Template>, String)> {
+        let may_move = unit.policy.as_ref().is_some_and(|policy| policy.spec.move_claims);
+        let objects = unit.decision.iter().filter(move |_| may_move).flat_map(|record| &record.stateful);
+        let templates = objects.filter_map(|object| self.store.get(&key_of(namespace, object)));
+        templates.filter_map(|stored| self.left_running_in(&stored.template, unit).map(|home| (stored.template, home)))
     }
 }
 
 impl Planner {
     /// Their pins stay until their templates cannot start. A failed write has the namespace decided again.
     pub(super) fn strand_released(&mut self, namespace: &str) {
-        let mut stranded = Vec::new();
-        for unit in self.inputs.units_of(namespace) {
-            let pinned = unit.decision.iter().flat_map(|record| record.pinned.keys());
-            for stored in pinned.filter_map(|object| self.inputs.store.get(&key_of(namespace, object))) {
-                stranded
-                    .extend(self.inputs.left_running_in(&stored.template, unit).map(|home| (stored.template, home)));
-            }
-        }
-
+        let units = self.inputs.units_of(namespace);
+        let stranded: Vec<_> = units.flat_map(|unit| self.inputs.left_running(namespace, unit)).collect();
         for (template, home) in stranded {
             self.keep_from_starting(&template, &format!("{home}, which has left"));
         }

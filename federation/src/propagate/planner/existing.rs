@@ -124,7 +124,9 @@ impl Inputs {
 
     /// A recorded ID stays, so that a different cluster of the same name is noticed, unless the data may be left behind.
     pub(super) fn identities(&self, previous: &Record, next: &Record, unit: &Unit) -> BTreeMap<String, String> {
-        let may_move = unit.policy.as_ref().is_some_and(|policy| policy.spec.move_claims);
+        // Until its template is suspended, only the ID keeps a Job of a former member out of that member's namesake.
+        let may_move = unit.policy.as_ref().is_some_and(|policy| policy.spec.move_claims)
+            && self.left_running(&next.namespace, unit).next().is_none();
         let identify = |name: &String| {
             let present = self.peers.get(name).map(Peer::id).filter(|id| !id.is_empty());
             let others =
@@ -160,6 +162,11 @@ impl Inputs {
         if record.divided || replaced.len() == home.len() { replaced } else { Vec::new() }
     }
 
+    /// A home of the object whose name is known to belong to another cluster now.
+    pub(super) fn namesake<'a>(&self, record: &'a Record, object: &str) -> Option<&'a String> {
+        self.replaced_homes(record, object).into_iter().find(|name| !self.peers[*name].id().is_empty())
+    }
+
     /// The clusters that must be left as they are: a replaced home, and any that could be a missing home by a new name.
     pub(super) fn unidentified(&self, record: &Record, key: &ObjectKey) -> BTreeSet<String> {
         let object = key.to_string();
@@ -175,8 +182,7 @@ impl Inputs {
     /// Why objects with data are not written.
     pub(super) fn data_obstacles(&self, unit: &Unit, record: &Record) -> Vec<Note> {
         let replaced = record.stateful.iter().find_map(|object| {
-            let cluster =
-                self.replaced_homes(record, object).into_iter().find(|name| !self.peers[*name].id().is_empty())?;
+            let cluster = self.namesake(record, object)?;
             let message = format!(
                 "{cluster} is not the cluster that has the data of {object}; join that one under any name, or set \
                  spec.moveClaims to start without the data"

@@ -268,6 +268,16 @@ async fn a_stranded_job_is_announced_once_although_the_watch_lags() {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_that_goes_on_with_its_claim_in_a_former_member_moves_only_suspended() {
+    assert_moves_only_suspended(["eu", "us"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_goes_on_in_a_former_member_moves_to_its_namesake_only_suspended() {
+    assert_moves_only_suspended(["former", "eu"]).await;
+}
+
+/// `names` are those of `eu` and `us` after `eu` has left.
+async fn assert_moves_only_suspended(names: [&'static str; 2]) {
     let mut lab = Lab::new();
     let volumes = json!([{"persistentVolumeClaim": {"claimName": "data"}}]);
     lab.eu.patch(CLAIMS, "shop", "data", &json!({"status": {"phase": "Bound"}}));
@@ -277,6 +287,9 @@ async fn a_job_that_goes_on_with_its_claim_in_a_former_member_moves_only_suspend
     lab.leave("eu");
     lab.settle().await;
     lab.remove("eu");
+    lab.settle().await;
+    lab.names = names;
+    lab.rejoin();
     lab.settle().await;
     let is_suspended = |server: &Server| server.get("jobs", "shop", "train").unwrap()["spec"]["suspend"] == true;
     assert_eq!((lab.copies("jobs", "train"), is_suspended(&lab.hub)), (IN_EU, false));

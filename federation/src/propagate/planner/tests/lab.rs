@@ -93,9 +93,10 @@ impl Lab {
         self.leaving.insert(name);
     }
 
-    /// Ends the leave of a member: its Cluster is gone.
+    /// Ends the leave of `eu` or `us`: its Cluster is gone, and its name is free.
     pub(super) fn remove(&mut self, name: &'static str) {
         self.depose();
+        self.leaving.remove(name);
         self.gone.insert(name);
     }
 
@@ -122,7 +123,7 @@ impl Lab {
     fn show_members(&self, planner: &mut Planner) {
         let mut candidates = Vec::new();
         for (name, (id, server)) in self.names.into_iter().zip([("eu", &self.eu), ("us", &self.us)]) {
-            if self.gone.contains(name) {
+            if self.gone.contains(id) {
                 continue;
             }
             let (rest, is_lost) = (server.rest(), self.lost.contains(name));
