@@ -38,11 +38,14 @@ class Result:
 
 
 class Day:
-    def __init__(self, plane: ControlPlane, namespaces: int) -> None:
+    """Its watches end with the stack."""
+
+    def __init__(self, stack: ExitStack, plane: ControlPlane, prefix: str, namespaces: int) -> None:
+        self.stack = stack
         self.plane = plane
         self.kubectl = plane.kubectl
         self.apply = plane.apply
-        self.namespaces = [f"team-{number}" for number in range(namespaces)]
+        self.namespaces = [f"{prefix}-{number}" for number in range(namespaces)]
         self.result = Result()
 
         counts = ["observedGeneration", "updatedReplicas", "availableReplicas", "replicas", "terminatingReplicas"]
@@ -52,7 +55,7 @@ class Day:
         self.phases = self.watch("namespaces", "{.status.phase}")
 
     def watch(self, resource: str, fields: str) -> dict[str, str]:
-        return self.plane.stack.enter_context(self.plane.watch(resource, fields, "-l=bench=day"))
+        return self.stack.enter_context(self.plane.watch(resource, fields, "-l=bench=day"))
 
     def expect(self, states: dict[str, str], state: str, in_each_namespace: int = 1) -> None:
         until(f"the state {state!r}", lambda: list(states.values()).count(state) == in_each_namespace * len(self.namespaces))
@@ -154,34 +157,37 @@ class Day:
         return self.result
 
 
-def start(stack: ExitStack, options: argparse.Namespace, peers: Path | None) -> Day:
+def start(stack: ExitStack, options: argparse.Namespace, peers: Path | None) -> ControlPlane:
     plane = ControlPlane(stack, options.quorate, peers)
     plane.add_nodes(options.nodes)
-    return Day(plane, options.namespaces)
+    return plane
 
 
 def run(options: argparse.Namespace, peers: Path | None) -> Result:
     with ExitStack() as stack:
-        return start(stack, options, peers).run(is_whole=options.budget is None)
+        day = Day(stack, start(stack, options, peers), "team", options.namespaces)
+        return day.run(is_whole=options.budget is None)
 
 
-def churn(day: Day, minutes: float) -> None:
-    """Namespaces of ever new names come, are updated and go. Prints whether the member's memory and disk come back."""
+def churn(plane: ControlPlane, namespaces: int, minutes: float) -> None:
+    """Namespaces of ever new names come, are updated and go, at most once a minute. Prints whether the member's memory and disk come back."""
 
     def report(when: str) -> None:
-        sizes = (line.split("\t") for line in commands.attempt("du", "-sm", *(day.plane.home / "data").glob("*/")).stdout.splitlines())
+        sizes = (line.split("\t") for line in commands.attempt("du", "-sm", *(plane.home / "data").glob("*/")).stdout.splitlines())
         folders = ", ".join(f"{Path(folder).name} {size}" for size, folder in sorted(sizes, key=lambda it: it[1]))
-        print(f"| {when} | {day.plane.megabytes():.0f} | {folders} |", flush=True)
+        print(f"| {when} | {plane.megabytes():.0f} | {folders} |", flush=True)
 
     print("| when | heap, MB | folders of the data directory, MB |\n|---|--:|---|")
     report("at the start")
     began = time.monotonic()
     for number in itertools.count(1):
-        day.namespaces = [f"round-{number}-{own}" for own in range(len(day.namespaces))]
-        day.phases.clear()
-        day.install()
-        day.update()
-        day.delete()
+        # A server ends a watch after half an hour or more, and kubectl does not reopen it.
+        with ExitStack() as stack:
+            day = Day(stack, plane, f"round-{number}", namespaces)
+            day.install()
+            day.update()
+            day.delete()
+        time.sleep(max(began + 60 * number - time.monotonic(), 0))
 
         elapsed = (time.monotonic() - began) / 60
         if elapsed >= minutes or number.bit_count() == 1:
@@ -229,7 +235,7 @@ def main() -> None:
 
     if options.churn:
         with ExitStack() as stack:
-            churn(start(stack, options, None), options.churn)
+            churn(start(stack, options, None), options.namespaces, options.churn)
         return
 
     ours: list[Result] = []
