@@ -51,6 +51,8 @@ def an_outside_database_loses_writes_only_without_fsync():
         file = Path(name, "s.yaml")
         file.write_text(text.replace("--appendfsync, always", '--appendfsync, "no"'))
         assert "FAIL  no acknowledged write" in scenario(file, 1)
+        file.write_text(text.replace("{kill: host/", "{stop: host/"))
+        scenario(file, 0)
         file.write_text(text.replace("image: redis:7", "image: redis:1"))
         assert "s.yaml:8: image redis:1 is in no archive" in scenario(file, 1)
 

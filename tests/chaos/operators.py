@@ -227,6 +227,7 @@ def continued():
         program.write_bytes(built + b"\0")
         assert "lifecycle.yaml:2: ./database-operator has changed" in chaos(folder, 1, *words, "--continue")["the run completes"]
         program.write_bytes(built)
+        assert "the settings have changed" in chaos(folder, 1, *words, "--continue", "--faults=throttle")["the run completes"]
 
         output = finish(start(*words, "--continue", cwd=folder), 0)
         total = int(re.search(r"PASS  faults are explored: (\d+) of \1 trials", output)[1])

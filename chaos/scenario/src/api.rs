@@ -76,6 +76,7 @@ pub(crate) fn config(kubeconfig: &Path, context: Option<&str>, handle: &Handle) 
 impl Api {
     /// One configuration for each member.
     pub(crate) fn new(configs: Vec<kube::Config>, handle: &Handle) -> Result<Self> {
+        quorate_net::tls::install_provider();
         let _context = handle.enter();
         anyhow::ensure!(!configs.is_empty(), "no member");
         let client = |mut config: kube::Config| {

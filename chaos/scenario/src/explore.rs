@@ -8,6 +8,7 @@ pub(crate) mod baseline;
 mod compare;
 mod coverage;
 mod findings;
+mod jobs;
 mod journal;
 mod runner;
 mod search;
@@ -19,7 +20,7 @@ mod trial;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -33,6 +34,7 @@ use serde_json::json;
 
 use self::coverage::Part;
 use self::findings::Findings;
+use self::jobs::Jobs;
 use self::journal::{Entry, Journal};
 use self::runner::{Run, Runner};
 use self::search::{Search, Suspicion};
@@ -50,12 +52,11 @@ use crate::spec::step::Step;
 use crate::spec::task::Task;
 use crate::validate::{self, Mode};
 use crate::verdict::{Kind, Verdict};
-use crate::world::{on_each, say};
+use crate::world::say;
 use crate::yaml::{self, Checked, Typed, refuse};
 
 /// The share of the budget after which no trial begins, once there is a finding to shrink.
 const SEARCH_SHARE: f64 = 0.8;
-const MAX_DEFAULT_JOBS: usize = 8;
 const MAX_SET_UP_ERRORS: usize = 3;
 
 #[derive(Debug, Args)]
@@ -71,7 +72,7 @@ pub struct ExploreFlags {
     /// Run only this share of the trials, as in 2/3, so that several jobs can divide them.
     #[arg(long, value_name = "K/N", default_value = "1/1")]
     part: Part,
-    /// How many trials run at once [default: two for each CPU, at most 8; one with a topology or `webhookPort`].
+    /// How many trials run at once [default: two to eight for each CPU, as far as the CPUs are free; one with a topology or `webhookPort`].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
     /// Try only these API faults, as in `killOperator,loseReply` [default: all].
@@ -142,7 +143,7 @@ impl ExploreFlags {
         };
 
         say("running the steps twice without faults");
-        let jobs = self.jobs.map_or_else(|| default_jobs(scenario), usize::from);
+        let jobs = self.jobs.map_or_else(|| default_jobs(scenario), |count| Jobs::exactly(count.into()));
         let clean = clean_runs(input, &runner, jobs)?;
         let trials = self.trials(&tasks, &clean[0], Clock::real().now() - begun)?;
 
@@ -165,17 +166,27 @@ impl ExploreFlags {
     /// What the journal of this run begins with.
     fn earlier_entries(&self, input: &Input, journal: &Path) -> Result<Vec<Entry>> {
         let version = env!("CARGO_PKG_VERSION");
-        let settings = format!("{version} --converge-within {:?} --ignore {:?}", self.converge_within, self.ignore);
+        let faults = Vec::from_iter(BTreeSet::from_iter(self.faults.iter().map(|kind| kind.name()))).join(",");
+        let Self { converge_within, ignore, .. } = self;
+        let settings =
+            format!("{version} --converge-within {converge_within:?} --ignore {ignore:?} --faults [{faults}]");
         let subject = Subject::of(input, settings)?;
 
         let entries = if self.continues { Journal::read(journal)? } else { Vec::new() };
-        let Some(Entry::Subject(earlier)) = entries.first() else { return Ok(vec![Entry::Subject(subject)]) };
+        let Some(Entry::Subject(earlier)) = entries.first() else {
+            if self.continues {
+                say(format_args!("{} holds no unfinished run, so this one starts afresh", journal.display()));
+            }
+            let restriction =
+                (!faults.is_empty()).then(|| Entry::Note(format!("only these faults were tried: {faults}")));
+            return Ok([Entry::Subject(subject)].into_iter().chain(restriction).collect());
+        };
         subject.check_continues(earlier, input)?;
         Ok(entries)
     }
 
     /// Returns why trials could not run.
-    fn search(&self, search: &Search<'_>, trials: &[Trial], jobs: usize, shrink_from: Instant) -> Result<Vec<String>> {
+    fn search(&self, search: &Search<'_>, trials: &[Trial], jobs: Jobs, shrink_from: Instant) -> Result<Vec<String>> {
         let earlier = search.journal.results();
         let left: Vec<_> =
             trials.iter().filter(|it| self.part.has(it) && !earlier.trials.contains_key(&it.name())).collect();
@@ -184,7 +195,7 @@ impl ExploreFlags {
         let errors = Mutex::new(Vec::new());
         let must_shrink =
             || Clock::real().now() > shrink_from && search.journal.results().findings.len() > earlier.findings.len();
-        in_parallel(jobs, &left, |index, trial| {
+        jobs.run(&left, |index, trial| {
             if errors.lock().len() >= MAX_SET_UP_ERRORS || !search.runner.has_time() || must_shrink() {
                 return;
             }
@@ -230,7 +241,7 @@ impl ExploreFlags {
         Ok(trials)
     }
 
-    fn conclude(&self, search: &Search<'_>, trials: &[Trial], jobs: usize, errors: Vec<String>) -> Result<Outcome> {
+    fn conclude(&self, search: &Search<'_>, trials: &[Trial], jobs: Jobs, errors: Vec<String>) -> Result<Outcome> {
         let mut outcome = Outcome { errors, ..Outcome::default() };
         let failure = |title, detail| Verdict::new(Kind::Expectation, title, false, detail);
 
@@ -251,7 +262,7 @@ impl ExploreFlags {
         }
 
         doing(format_args!("shrinking findings: {}", confirmed.len()));
-        let shrunk = in_parallel(jobs, &confirmed, |_, finding| search.shrink(finding))?;
+        let shrunk = jobs.run(&confirmed, |_, finding| search.shrink(finding))?;
         outcome.errors.extend(shrunk.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
         outcome.errors.extend(interrupt::check().err().map(|error| error.to_string()));
 
@@ -308,18 +319,17 @@ fn head(input: &Input, directory: &Path) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-fn default_jobs(scenario: &Scenario) -> usize {
+fn default_jobs(scenario: &Scenario) -> Jobs {
     if scenario.topology.is_some() || scenario.operator.as_ref().is_some_and(|it| it.webhook_port.is_some()) {
-        return 1;
+        return Jobs::exactly(1);
     }
 
-    // A trial spends most of its time waiting for the operator to be quiet.
-    std::thread::available_parallelism().map_or(1, |cpus| (cpus.get() * 2).min(MAX_DEFAULT_JOBS))
+    Jobs::for_cpus(std::thread::available_parallelism().map_or(1, usize::from))
 }
 
 /// Two runs, each with a checkpoint for every step.
-fn clean_runs(input: &Input, runner: &Runner<'_>, jobs: usize) -> Result<Vec<Run>> {
-    let runs = in_parallel(jobs, &[(); 2], |_, ()| {
+fn clean_runs(input: &Input, runner: &Runner<'_>, jobs: Jobs) -> Result<Vec<Run>> {
+    let runs = jobs.run(&[(); 2], |_, ()| {
         let run = runner.run(&Trial::clean(runner.tasks), None).context("a run without faults has failed")?;
         if let Some((Position::Step(step), error)) = run.failure() {
             bail!("{}: the step fails without any fault: {error}", input.place(runner.tasks[step].line));
@@ -329,21 +339,8 @@ fn clean_runs(input: &Input, runner: &Runner<'_>, jobs: usize) -> Result<Vec<Run
         Ok(run)
     })?;
 
-    if jobs > 1 && runs[0].is_ok() != runs[1].is_ok() {
+    if jobs.least > 1 && runs[0].is_ok() != runs[1].is_ok() {
         say("one of two simultaneous runs has failed; if the operator listens on a fixed port, pass --jobs 1");
     }
     runs.into_iter().collect()
-}
-
-/// Begins the items in order, `jobs` at a time, and returns their results in that order.
-fn in_parallel<I: Sync, T: Send>(jobs: usize, items: &[I], work: impl Fn(usize, &I) -> T + Sync) -> Result<Vec<T>> {
-    let next = AtomicUsize::new(0);
-    let by_worker = on_each(&vec![(); jobs], |()| {
-        let indexes = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        Ok(indexes.map_while(|index| Some((index, work(index, items.get(index)?)))).collect::<Vec<_>>())
-    })?;
-
-    let mut results: Vec<_> = by_worker.into_iter().flatten().collect();
-    results.sort_by_key(|(index, _)| *index);
-    Ok(results.into_iter().map(|(_, result)| result).collect())
 }

@@ -107,7 +107,9 @@ fn of_faults(recording: &Recording) -> impl Iterator<Item = Verdict> {
         let evidence = format!("{}: {}", fault.targets.join(", "), fault.evidence).trim_start_matches(": ").to_owned();
         let own = verdict(index, &fault.title, fault.line, fault.took_effect, evidence);
         match (fault.took_effect, fault.cut_short) {
-            (false, _) => Verdict { at: Some(fault.start), ..own },
+            (false, _) => {
+                Verdict { at: Some(fault.start), detail: format!("line {}: {}", fault.line, own.detail), ..own }
+            }
             (true, false) => own,
             (true, true) => {
                 let detail = format!("healed after {}; {}", time(fault.end - fault.start), own.detail);

@@ -60,10 +60,14 @@ pub(super) fn verdict(trials: &[Trial], part: Part, results: &Results) -> Verdic
     let mut notes =
         vec![format!("{} of {} trials ran, and the fault took effect in {effective}", outcomes.len(), trials.len())];
     notes.extend((part.of > 1).then(|| format!("part {part} has {own} of them")));
-    notes.extend((outcomes.len() < own).then(|| "go on with --continue, or raise --budget".to_owned()));
+    if outcomes.len() < own {
+        notes.push("go on with --continue, or raise --budget".to_owned());
+    } else if part.of > 1 {
+        notes.push("this part is complete".to_owned());
+    }
     notes.extend(results.notes.iter().cloned());
 
     let verdict = Verdict::new(Kind::Expectation, "faults are explored".to_owned(), effective > 0, notes.join("; "));
-    let is_useless = effective == 0 && own > 0;
+    let is_useless = effective == 0 && own > 0 && outcomes.len() == own;
     if outcomes.len() < trials.len() && !is_useless { verdict.skip(Skipped::Incomplete) } else { verdict }
 }

@@ -70,24 +70,27 @@ impl Subject {
     }
 }
 
-/// The line, name and path of each that exists. Those of the operator are the words of its command that name a file.
+/// The line, name and path of each that exists. Those of a command are its words that name a file.
 fn files(input: &Input) -> Result<Vec<(usize, String, PathBuf)>> {
     let scenario = &input.scenario;
     let folder = input.absolute_folder()?;
     let mut named: Vec<_> = scenario.manifests.iter().chain(&scenario.images).map(|it| (it.line, &it.value)).collect();
+    let mut commands = Vec::new();
     for task in scenario.tasks() {
         match &task.work {
             Work::Apply(path) => named.push((task.line, path)),
             Work::Chart { path, values, .. } => named.extend(values.iter().chain([path]).map(|it| (task.line, it))),
+            Work::Run(command) => commands.push((task.line, command)),
             _ => {}
         }
     }
 
     let mut files: Vec<_> = named.into_iter().map(|(line, name)| (line, name.clone(), folder.join(name))).collect();
-    if let Some(operator) = &scenario.operator {
-        let words = operator.command.iter().flatten().flat_map(|word| word.split_whitespace());
+    commands.extend(scenario.operator.iter().filter_map(|it| Some((it.line, it.command.as_ref()?))));
+    for (line, command) in commands {
+        let words = command.iter().flat_map(|word| word.split_whitespace());
         let file = |word: &str| Some(folder.join(word)).filter(|it| it.is_file()).or_else(|| on_path(Path::new(word)));
-        files.extend(words.filter_map(|word| Some((operator.line, word.to_owned(), file(word)?))));
+        files.extend(words.filter_map(|word| Some((line, word.to_owned(), file(word)?))));
     }
 
     files.retain(|(_, _, path)| path.exists());
@@ -132,19 +135,21 @@ mod tests {
 
     #[test]
     fn a_change_of_the_scenario_or_its_files_is_named_with_its_line() {
-        const SCENARIO: &str = "operator: {command: [./manager]}\nsteps:\n- apply: a.yaml\n- delete: db/a\n";
+        const SCENARIO: &str =
+            "operator: {command: [./manager]}\nsteps:\n- apply: a.yaml\n- delete: db/a\n- run: sh check\n";
         for (file, text, expected) in [
             ("s.yaml", format!("# A comment\n{SCENARIO}"), ""),
             ("s.yaml", SCENARIO.replace("db/a", "db/b"), "s.yaml:4: step 2 has changed"),
             ("s.yaml", SCENARIO.replace("- delete: db/a\n", ""), "s.yaml:4: step 2 has changed"),
             ("a.yaml", "new".to_owned(), "s.yaml:3: a.yaml has changed"),
             ("manager", "new".to_owned(), "s.yaml:1: ./manager has changed"),
+            ("check", "new".to_owned(), "s.yaml:5: check has changed"),
         ] {
             let folder = tempfile::tempdir().unwrap();
             let write = |name, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
             let input = || Input::read(&folder.path().join("s.yaml")).unwrap();
             let subject = || Subject::of(&input(), String::new()).unwrap();
-            for name in ["s.yaml", "a.yaml", "manager"] {
+            for name in ["s.yaml", "a.yaml", "manager", "check"] {
                 write(name, SCENARIO);
             }
 

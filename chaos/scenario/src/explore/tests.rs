@@ -167,6 +167,7 @@ fn parts_share_all_trials_and_only_the_whole_passes() {
         (parts[0], parts[2], true, incomplete),
         (parts[2], parts[2], true, (true, None)),
         (parts[0], parts[0], false, (false, None)),
+        (parts[0], parts[2], false, incomplete),
     ] {
         let trials_run = trials.iter().filter(|trial| ran.has(trial)).map(|trial| (trial.name(), took_effect));
         let results = journal::Results { trials: trials_run.collect(), ..journal::Results::default() };

@@ -18,18 +18,19 @@ pub(crate) struct Host {
 }
 
 pub(super) const KEYS: [&str; 7] = ["name", "image", "port", "command", "env", "volume", "zone"];
+/// By the `quorate` that runs the image, which would answer in its place.
+const TAKEN_PORTS: [u16; 2] = [6443, 10250];
 
 pub(super) fn read(node: &Node) -> Checked<Host> {
     let fields = node.fields("a host", &KEYS)?;
     let image = fields.need("image", "postgres:18")?;
-    let port = fields.need("port", "5432")?.number(1..=usize::from(u16::MAX))?;
     let variable = |entry: &Entry| Ok((entry.key.clone(), entry.value.text()?.to_owned()));
 
     Ok(Host {
         line: image.line,
         name: read_name(fields.need("name", "db.example.com")?)?,
         image: image.text()?.trim().to_owned(),
-        port: u16::try_from(port).unwrap_or_default(),
+        port: read_port(fields.need("port", "5432")?)?,
         command: fields.or("command", Vec::new(), read_command)?,
         env: fields.or("env", Vec::new(), |node| node.entries()?.iter().map(variable).collect())?,
         volume: fields.get("volume").map(read_volume).transpose()?,
@@ -42,6 +43,14 @@ fn read_name(node: &Node) -> Checked<String> {
         return node.refuse(format!("invalid DNS name {name:?}; write one such as db.example.com"));
     }
     Ok(name)
+}
+
+fn read_port(node: &Node) -> Checked<u16> {
+    let port = u16::try_from(node.number(1..=usize::from(u16::MAX))?).unwrap_or_default();
+    if TAKEN_PORTS.contains(&port) {
+        return node.refuse(format!("port {port} is taken on a host; have its program listen on another"));
+    }
+    Ok(port)
 }
 
 fn read_volume(node: &Node) -> Checked<String> {

@@ -262,4 +262,5 @@ fn a_host_is_hit_by_its_name_and_with_its_zone_but_not_with_the_cluster() {
     assert!(names(target::Target::All).ends_with("node-3"));
     assert_refused(&text.replace("name: pay", "name: db.example.com"), OWN, "4: the name \"db.example.com\" is taken");
     assert_refused(&text.replace("name: pay", "name: http://pay"), OWN, "4: invalid DNS name");
+    assert_refused(&text.replace("port: 1}", "port: 6443}"), OWN, "4: port 6443 is taken");
 }

@@ -1,8 +1,8 @@
 //! Outside hosts. Each is a private `quorate up` whose only work is a static pod on the machine's own network.
 
-use std::fs::Permissions;
+use std::fs::{DirBuilder, Permissions};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::Testbed;
 use crate::api::Api;
+use crate::heartbeat::doing;
 use crate::spec::host::Host;
 
 /// Below the data directory: the disk of the host's volume.
@@ -27,7 +28,7 @@ impl Testbed {
     pub(super) fn prepare_host(&self, index: usize, host: &Host) -> Result<()> {
         // Programs such as initdb refuse the root of a file system, and the image may run as any user.
         let volume = self.machines[index].disks.data_dir.join(DISK).join("volume");
-        std::fs::create_dir_all(&volume)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&volume)?;
         std::fs::set_permissions(&volume, Permissions::from_mode(0o777))?;
 
         std::fs::create_dir(self.pod_directory(index))?;
@@ -47,11 +48,17 @@ impl Testbed {
     }
 
     pub(super) fn probe_host(&self, index: usize, host: &Host) -> Result<()> {
-        let connected = TcpStream::connect_timeout(&(self.machines[index].address, host.port).into(), CONNECT_TIMEOUT);
+        doing(format_args!("waiting for {} to accept connections on port {}", host.name, host.port));
+
+        let machine = &self.machines[index];
+        let connected = TcpStream::connect_timeout(&(machine.address, host.port).into(), CONNECT_TIMEOUT);
         connected.map(drop).with_context(|| {
             format!(
-                "line {}: {} accepts no connection on port {}; check its `command` and `port`",
-                host.line, host.name, host.port
+                "line {}: {} accepts no connection on port {}; check its `command` and `port`\n{}",
+                host.line,
+                host.name,
+                host.port,
+                machine.log_tail()
             )
         })
     }
