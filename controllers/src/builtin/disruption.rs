@@ -197,9 +197,10 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     plan
 }
 
-/// Only this can wait: more pods are healthy, where an eviction is allowed already.
+/// Only what decides no eviction can wait: more pods are healthy where one is allowed already, or too few are still.
 fn is_awaited(old: &BudgetStatus, new: &BudgetStatus) -> bool {
-    old.disruptions_allowed == 0
+    let stays_short = [old, new].iter().all(|it| it.current_healthy < it.desired_healthy);
+    (old.disruptions_allowed == 0 && !stays_short)
         || new.disruptions_allowed < old.disruptions_allowed
         || new.observed_generation != old.observed_generation
         || new.desired_healthy != old.desired_healthy

@@ -32,6 +32,13 @@ struct Observed {
     pods: Vec<Arc<Pod>>,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Backend<'a> {
+    pod: &'a Pod,
+    ip: &'a str,
+    is_ready: bool,
+}
+
 pub(crate) fn controller() -> Pure {
     Pure {
         name: "endpoint",
@@ -73,7 +80,8 @@ fn plan(observed: &Observed, now: Timestamp) -> Plan {
     if service.spec.kind == "ExternalName" || service.spec.selector.is_empty() || service.is_deleting() {
         return Plan::nothing();
     }
-    let (subsets, complete) = subsets(service, &observed.pods);
+    let (backends, complete) = within_capacity(backends(service, &observed.pods), observed.endpoints.as_deref());
+    let subsets = subsets(service, &backends);
     let labels = labels(service);
     let Some(current) = &observed.endpoints else { return Plan::of(vec![create(service, &subsets, &labels, now)]) };
     let mut body = json!({});
@@ -146,28 +154,43 @@ fn create(service: &Service, subsets: &[EndpointSubset], labels: &BTreeMap<Strin
     Action::Create(Create { resource: Kind::Endpoints.resource(), namespace, body })
 }
 
-/// Addresses with the same ports form a subset. The flag says whether all of them found room.
-fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) {
+fn backends<'a>(service: &Service, pods: &'a [Arc<Pod>]) -> Vec<Backend<'a>> {
     let family = service.spec.ip_families.first().map_or("IPv4", String::as_str);
+    let tolerated = service.spec.publish_not_ready_addresses;
+
+    let serving = pods.iter().filter(|pod| !pod.is_finished() && (tolerated || !pod.is_deleting()));
+    let backend = |pod: &'a Arc<Pod>| {
+        let ip = pod.addresses().into_iter().find(|ip| family_of(ip) == family)?;
+        Some(Backend { pod, ip, is_ready: tolerated || pod.is_ready() })
+    };
+    serving.filter_map(backend).collect()
+}
+
+/// Ready ones come first, as upstream. Of those, the listed ones stay, or every further pod would rewrite the object. The flag
+/// says whether all found room.
+fn within_capacity<'a>(mut backends: Vec<Backend<'a>>, current: Option<&Endpoints>) -> (Vec<Backend<'a>>, bool) {
+    if backends.len() <= MAX_ADDRESSES {
+        return (backends, true);
+    }
+
+    let subsets = current.into_iter().flat_map(|current| &current.subsets);
+    let addresses = subsets.flat_map(|own| own.addresses.iter().chain(&own.not_ready_addresses));
+    let listed: BTreeSet<&str> = addresses.map(|address| address.ip.as_str()).collect();
+    backends.sort_by_cached_key(|backend| (!backend.is_ready, !listed.contains(backend.ip)));
+    backends.truncate(MAX_ADDRESSES);
+    (backends, false)
+}
+
+/// Addresses with the same ports form a subset.
+fn subsets(service: &Service, backends: &[Backend<'_>]) -> Vec<EndpointSubset> {
     let mut by_port: BTreeMap<Option<EndpointPort>, BTreeSet<(bool, EndpointAddress)>> = BTreeMap::new();
-    let mut taken = 0;
-    let mut complete = true;
-    for pod in pods {
-        let tolerated = service.spec.publish_not_ready_addresses;
-        let address = pod.addresses().into_iter().find(|ip| family_of(ip) == family).map(str::to_owned);
-        let Some(ip) = address.filter(|_| !pod.is_finished() && (tolerated || !pod.is_deleting())) else { continue };
-        if taken == MAX_ADDRESSES {
-            complete = false;
-            break;
-        }
-        taken += 1;
-        let ready = tolerated || pod.is_ready();
+    for &Backend { pod, ip, is_ready } in backends {
         let own = ports(service, pod);
         let headless_without_ports = service.spec.ports.is_empty() && service.is_headless();
         let keys: Vec<Option<EndpointPort>> =
             if headless_without_ports { vec![None] } else { own.into_iter().map(|port| Some(unnamed(port))).collect() };
         for port in keys {
-            by_port.entry(port).or_default().insert((!ready, address_of(service, pod, ip.clone())));
+            by_port.entry(port).or_default().insert((!is_ready, address_of(service, pod, ip.to_owned())));
         }
     }
     let mut by_addresses: BTreeMap<BTreeSet<(bool, EndpointAddress)>, Vec<EndpointPort>> = BTreeMap::new();
@@ -179,7 +202,7 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
         let strip = |all: Vec<(bool, EndpointAddress)>| all.into_iter().map(|(_, address)| address).collect();
         EndpointSubset { addresses: strip(ready), not_ready_addresses: strip(not_ready), ports }
     };
-    (by_addresses.into_iter().map(subset).collect(), complete)
+    by_addresses.into_iter().map(subset).collect()
 }
 
 /// Here a port without a name has no name, while a slice gives it the empty one.

@@ -119,16 +119,19 @@ fn is_awaited(observed: &Observed, groups: &[Group]) -> bool {
 
     let is_ready = |endpoint: &&Endpoint| endpoint.conditions.ready != Some(false);
     let stored = observed.slices.iter().flat_map(|slice| {
-        slice.endpoints().filter(is_ready).map(|endpoint| (&slice.address_type, &slice.ports, endpoint))
+        slice.endpoints().filter(is_ready).map(|endpoint| (endpoint, &slice.address_type, &slice.ports))
     });
     let wanted = groups.iter().flat_map(|group| {
-        group.endpoints.iter().filter(is_ready).map(|endpoint| (&group.address_type, &group.ports, endpoint))
+        group.endpoints.iter().filter(is_ready).map(|endpoint| (endpoint, &group.address_type, &group.ports))
     });
     let stored: BTreeSet<_> = stored.collect();
     let wanted: BTreeSet<_> = wanted.collect();
 
-    let served: BTreeSet<_> = stored.iter().map(|(family, ports, _)| (*family, *ports)).collect();
-    let begins_a_group = wanted.iter().any(|(family, ports, _)| !served.contains(&(*family, *ports)));
+    let serving = observed.slices.iter().filter(|slice| slice.endpoints().any(|it| is_ready(&it)));
+    let served: BTreeSet<_> = serving.map(|slice| (&slice.address_type, &slice.ports)).collect();
+    let begins_a_group = groups.iter().any(|group| {
+        !served.contains(&(&group.address_type, &group.ports)) && group.endpoints.iter().any(|it| is_ready(&it))
+    });
     stored.is_empty() || begins_a_group || !stored.is_subset(&wanted)
 }
 

@@ -80,7 +80,7 @@ fn an_unknown_manager_closes_the_budget() {
 }
 
 #[test]
-fn only_a_further_allowed_eviction_can_be_postponed() {
+fn only_what_decides_no_eviction_can_be_postponed() {
     let with_ready = |ready| {
         let budget = budget(&json!({"minAvailable": 2}), &json!({}));
         status(&Observed { budget, pods: pods(ready, 4 - ready), expected: Ok(4) }, BTreeMap::new(), now())
@@ -89,6 +89,9 @@ fn only_a_further_allowed_eviction_can_be_postponed() {
     assert!(!is_awaited(&with_ready(3), &with_ready(4)));
     assert!(is_awaited(&with_ready(4), &with_ready(3)), "an eviction too many would be granted");
     assert!(is_awaited(&with_ready(2), &with_ready(3)), "a drain waits for it");
+    assert!(!is_awaited(&with_ready(0), &with_ready(1)));
+    assert!(is_awaited(&with_ready(1), &with_ready(2)), "an unready pod may be evicted now");
+    assert!(is_awaited(&with_ready(2), &with_ready(1)), "and no longer now");
 
     let evicted = BudgetStatus { disrupted_pods: [("p0".to_owned(), Time(now()))].into(), ..with_ready(3) };
     assert!(is_awaited(&evicted, &with_ready(3)), "the entry would count against the next pod of that name");

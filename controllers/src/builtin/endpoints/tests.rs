@@ -89,10 +89,28 @@ fn only_what_keeps_every_ready_address_can_be_postponed() {
     let addresses = |ready: &[bool]| {
         let pods =
             ready.iter().enumerate().map(|(at, ready)| pod(&format!("p{at}"), &format!("10.0.0.{at}"), *ready, 80));
-        subsets(&service(), &pods.collect::<Vec<_>>()).0
+        subsets(&service(), &backends(&service(), &pods.collect::<Vec<_>>()))
     };
 
     assert!(!is_awaited(&addresses(&[true]), &addresses(&[true, true])));
     assert!(is_awaited(&addresses(&[false]), &addresses(&[true])), "the first ready one");
     assert!(is_awaited(&addresses(&[true, true]), &addresses(&[true, false, true])));
+}
+
+#[test]
+fn over_capacity_the_ready_and_listed_addresses_stay() {
+    let numbered = |number: usize, ready| {
+        pod(&format!("p{number:04}"), &format!("10.0.{}.{}", number / 256, number % 256), ready, 8080)
+    };
+    let pods = |first_ready| (0..MAX_ADDRESSES + 20).map(|number| numbered(number, number >= first_ready)).collect();
+
+    let created = plan(&observed(None, pods(10)), now());
+    let [Action::Create(create)] = &created.actions[..] else { panic!("{created:?}") };
+    let mut body = create.body.clone();
+    body["metadata"]["uid"] = json!("e");
+    let endpoints: Arc<Endpoints> = decode(body);
+    let [subset] = &endpoints.subsets[..] else { panic!("{endpoints:?}") };
+    assert_eq!((subset.addresses.len(), subset.not_ready_addresses.len()), (MAX_ADDRESSES, 0));
+
+    assert_eq!(plan(&observed(Some(endpoints), pods(0)), now()), Plan::nothing());
 }
