@@ -22,6 +22,9 @@ from harness.waiting import Waiter
 ROOT = Path(__file__).resolve().parent.parent
 CIDR = "--cluster-cidr=10.128.0.0/9"
 UNTHROTTLED = "--kube-api-qps=100000 --kube-api-burst=100000"
+NAME = "{.metadata.namespace}/{.metadata.name}"
+#: By then a watch that was opened again has made its list.
+LIST_SECONDS = 5
 
 until = Waiter(1200, pause=0.05)
 until_started = Waiter(180, pause=0.3, tolerate=(OSError, AssertionError))
@@ -107,23 +110,42 @@ class ControlPlane:
     def watch(self, resource: str, fields: str, *flags: str) -> Iterator[dict[str, str]]:
         """The fields of each object, kept current. Polling would add to the server's CPU."""
         states: dict[str, str] = {}
-        template = "{.type} {.object.metadata.namespace}/{.object.metadata.name} " + fields.replace("{.", "{.object.") + '{"\\n"}'
+        template = "{.type} " + f"{NAME} {fields}".replace("{.", "{.object.") + '{"\\n"}'
         # Of a list with several pages, kubectl would print each page as one object.
         words = ["get", resource, "-A", "--watch", "--chunk-size=0", "--output-watch-events", f"-o=jsonpath={template}", *flags]
+        ended = threading.Event()
 
         def follow(lines: Any) -> None:
             for line in lines:
                 change, name, state = line.rstrip("\n").split(" ", 2)
                 states[name] = "deleted" if change == "DELETED" else state
 
-        with subprocess.Popen([*self.client, *words], stdout=subprocess.PIPE, text=True) as watcher:
-            follower = threading.Thread(target=follow, args=[watcher.stdout])
-            follower.start()
-            try:
-                yield states
-            finally:
-                watcher.kill()
-                follower.join()
+        def note_deletions(known: list[str]) -> None:
+            listed = self.kubectl("get", resource, "-A", f"-o=jsonpath={{range .items[*]}}{NAME} {{end}}", *flags).split()
+            states.update(dict.fromkeys(set(known).difference(listed), "deleted"))
+
+        def keep_watching() -> None:
+            # kubectl exits when the server ends its watch, as upstream's does if the client falls behind.
+            while not ended.is_set():
+                known = list(states)
+                with subprocess.Popen([*self.client, *words], stdout=subprocess.PIPE, text=True) as watcher:
+                    follower = threading.Thread(target=follow, args=[watcher.stdout])
+                    follower.start()
+                    if known and not ended.wait(LIST_SECONDS):
+                        note_deletions(known)
+
+                    while follower.is_alive() and not ended.wait(0.2):
+                        pass
+                    watcher.kill()
+                    follower.join()
+
+        keeper = threading.Thread(target=keep_watching)
+        keeper.start()
+        try:
+            yield states
+        finally:
+            ended.set()
+            keeper.join()
 
     def wait_for(self, count: int, resource: str, fields: str, state: object) -> None:
         with self.watch(resource, fields) as states:

@@ -181,7 +181,6 @@ def churn(plane: ControlPlane, namespaces: int, minutes: float) -> None:
     report("at the start")
     began = time.monotonic()
     for number in itertools.count(1):
-        # A server ends a watch after half an hour or more, and kubectl does not reopen it.
         with ExitStack() as stack:
             day = Day(stack, plane, f"round-{number}", namespaces)
             day.install()

@@ -13,7 +13,7 @@ from harness import commands
 CHANGES = 5
 #: Longer than our controllers and upstream's collect changes before they write.
 WINDOW_SECONDS = 1.2
-#: A control plane that uses less of a core has settled. Upstream's needs a few percent when it is idle.
+#: A control plane has settled if it uses less of a core for each of its processes. Upstream's four need that with 300 idle nodes.
 QUIET_CORES = 0.1
 
 
@@ -50,7 +50,7 @@ class Trial:
         return (self.cpu_seconds() - before) / WINDOW_SECONDS
 
     def settle(self) -> None:
-        until("an idle control plane", lambda: self.busy_cores() < QUIET_CORES, pause=0)
+        until("an idle control plane", lambda: self.busy_cores() < QUIET_CORES * len(self.plane.pids), pause=0)
 
     def idle_cores(self) -> float:
         self.settle()
