@@ -530,8 +530,35 @@ def containers(processes: Processes, browser: Browser) -> None:
     browser.shows("#containers", r"crasher .* Last exit code: 1 \(Error\)")
 
 
+def traffic(processes: Processes, browser: Browser) -> None:
+    """Requests between real pods go where the page says."""
+    chaos = Path(QUORATE).with_name("quorate-chaos")
+    kubeconfig = processes.home / "lab.kubeconfig"
+    output = run("env", f"QUORATE_BIN={SERVER}", chaos, "up", "--detach", "--out", kubeconfig, Path(__file__).with_name("traffic.yaml"))
+
+    def serving_clusters() -> set[str]:
+        client = ["kubectl", "--kubeconfig", kubeconfig, "--context=us", "--namespace=shop", "exec", "deployment/web", "--"]
+        answers = [run(*client, "probe", "fetch", "http://web.shop.svc.clusterset.local/") for _ in range(12)]
+        return {re.findall(r"(eu|us)-node", answer)[0] for answer in answers}
+
+    try:
+        open_console(processes, browser, kubeconfig)
+        browser.shows("#ready-federation", "^2 / 2$")
+        browser.press("2")
+        for flags, route, clusters in [
+            ([], "eu 2 unused us 2 endpoints", {"us"}),
+            (["--weights=eu=1,us=1"], "eu 2 endpoints us 2 endpoints", {"eu", "us"}),
+            (["--weights=eu=1,us=0"], "eu 2 endpoints us 2 unused", {"eu"}),
+        ]:
+            run(SERVER, "federation", "export", "shop/web", *flags, "--kubeconfig", kubeconfig)
+            browser.shows("[data-from=us]", f"^us → {route}$")
+            wait(f"answers from {clusters}", lambda clusters=clusters: serving_clusters() == clusters)
+    finally:
+        run(chaos, "down", re.findall(r"quorate-chaos down (\d+)", output)[0])
+
+
 def main() -> None:
-    cases = {case.__name__: case for case in (objects, warnings, states, place, outdated, rights, failover, hub, node_ports, scale, containers)}
+    cases = {case.__name__: case for case in (objects, warnings, states, place, outdated, rights, failover, hub, node_ports, scale, containers, traffic)}
     unknown = [name for name in sys.argv[2:] if name not in cases]
     assert not unknown, f"unknown cases {unknown}; choose from {list(cases)}"
     for name in sys.argv[2:]:
