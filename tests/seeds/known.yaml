@@ -8,6 +8,11 @@
   where:
     - {case: '^scripts/policies', at: '^cause', theirs: 'JSON Patch: error in remove', ours: 'JSON Patch: remove operation does not apply'}
 
+- what: In an error about JSON, a byte that is not UTF-8 is written `\u009e`, not `\x9e`.
+  why: That is the spelling of Go 1.26, with which Kubernetes 1.37 is released. The kube-apiserver of this comparison is built with Go 1.27.
+  where:
+    - {case: 'with a bad token$', at: '^/body/message$', except: '\\(x|u00)9e'}
+
 - what: A cause is listed once.
   why: kube-apiserver validates some fields up to four times, metadata above all, and repeats the cause. Its message names each once, as ours does.
   where:
