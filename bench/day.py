@@ -166,7 +166,10 @@ def start(stack: ExitStack, options: argparse.Namespace, peers: Path | None) -> 
 def run(options: argparse.Namespace, peers: Path | None) -> Result:
     with ExitStack() as stack:
         day = Day(stack, start(stack, options, peers), "team", options.namespaces)
-        return day.run(is_whole=options.budget is None)
+        result = day.run(is_whole=options.budget is None)
+
+    print(f"{'upstream' if peers else 'Quorate'}: {sum(result.cpu.values()):.1f} s of CPU", file=sys.stderr, flush=True)
+    return result
 
 
 def churn(plane: ControlPlane, namespaces: int, minutes: float) -> None:
