@@ -1,10 +1,11 @@
 //! `quorate-chaos explore`: tries each API fault at each of an operator's writes, and reports what then ends differently.
 //!
-//! Flow: two clean runs → `trial` lists the candidates → `runner` runs each → `compare` → `search` confirms and shrinks
-//! → `findings` and `journal` keep the results → `coverage` says how complete they are.
+//! Flow: two clean runs → `trial` lists the candidates → `chain` groups them → `runner` runs each group → `compare`
+//! → `search` confirms and shrinks → `findings` and `journal` keep the results → `coverage` says how complete they are.
 //! Every trial is an ordinary scenario, so a finding's file is exactly what has been run.
 
 pub(crate) mod baseline;
+mod chain;
 mod compare;
 mod coverage;
 mod findings;
@@ -195,13 +196,19 @@ impl ExploreFlags {
         let errors = Mutex::new(Vec::new());
         let must_shrink =
             || Clock::real().now() > shrink_from && search.journal.results().findings.len() > earlier.findings.len();
-        jobs.run(&left, |index, trial| {
-            if errors.lock().len() >= MAX_SET_UP_ERRORS || !search.runner.has_time() || must_shrink() {
-                return;
-            }
+        let may_begin = || errors.lock().len() < MAX_SET_UP_ERRORS && search.runner.has_time() && !must_shrink();
+        let examine = |chain: &[&Trial]| {
+            let done = search.journal.results().trials.len() - earlier.trials.len();
+            doing(format_args!("at trial {} of {}", done + 1, left.len()));
 
-            doing(format_args!("at trial {} of {}", index + 1, left.len()));
-            if let Err(error) = search.examine(trial) {
+            if chain.len() > 1 && may_begin() && search.clear(chain)? {
+                return Ok(());
+            }
+            chain.iter().take_while(|_| may_begin()).try_for_each(|trial| search.examine(trial))
+        };
+
+        jobs.run(&chain::chains(&left, &trial::stages(search.runner.tasks)), |chain| {
+            if let Err(error) = examine(chain) {
                 errors.lock().push(format!("{error:#}"));
             }
         })?;
@@ -235,8 +242,9 @@ impl ExploreFlags {
         );
 
         let mut trials = trial::candidates(tasks, &writes, Duration::from_secs(clean_time.as_secs() + 1));
-        trials
-            .retain(|trial| self.faults.is_empty() || trial.fault.iter().any(|(it, _)| self.faults.contains(&it.kind)));
+        trials.retain(|trial| {
+            self.faults.is_empty() || trial.faults.iter().any(|(it, _)| self.faults.contains(&it.kind))
+        });
         say(format_args!("writes of the operator: {count}; trials: {}", trials.len()));
         Ok(trials)
     }
@@ -262,7 +270,7 @@ impl ExploreFlags {
         }
 
         doing(format_args!("shrinking findings: {}", confirmed.len()));
-        let shrunk = jobs.run(&confirmed, |_, finding| search.shrink(finding))?;
+        let shrunk = jobs.run(&confirmed, |finding| search.shrink(finding))?;
         outcome.errors.extend(shrunk.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
         outcome.errors.extend(interrupt::check().err().map(|error| error.to_string()));
 
@@ -329,7 +337,7 @@ fn default_jobs(scenario: &Scenario) -> Jobs {
 
 /// Two runs, each with a checkpoint for every step.
 fn clean_runs(input: &Input, runner: &Runner<'_>, jobs: Jobs) -> Result<Vec<Run>> {
-    let runs = jobs.run(&[(); 2], |_, ()| {
+    let runs = jobs.run(&[(); 2], |()| {
         let run = runner.run(&Trial::clean(runner.tasks), None).context("a run without faults has failed")?;
         if let Some((Position::Step(step), error)) = run.failure() {
             bail!("{}: the step fails without any fault: {error}", input.place(runner.tasks[step].line));

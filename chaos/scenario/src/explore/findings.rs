@@ -28,7 +28,7 @@ impl Findings<'_> {
     /// Replaces what this run has written for the same title. Returns the words for the report.
     pub(super) fn write(&self, finding: &Finding) -> Result<String> {
         let file = self.write_file(finding).with_context(|| format!("cannot write to {}", self.out.display()))?;
-        let fault = finding.trial.fault.as_ref().map_or_default(|(fault, _)| fault.kind.name());
+        let fault = finding.trial.faults.first().map_or_default(|(fault, _)| fault.kind.name());
 
         Ok(format!("after {fault}, {}; see {}", finding.detail, file.display()))
     }

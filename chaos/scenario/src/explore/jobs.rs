@@ -38,7 +38,7 @@ impl Jobs {
     }
 
     /// Begins the items in order, and returns their results in that order.
-    pub(super) fn run<I: Sync, T: Send>(self, items: &[I], work: impl Fn(usize, &I) -> T + Sync) -> Result<Vec<T>> {
+    pub(super) fn run<I: Sync, T: Send>(self, items: &[I], work: impl Fn(&I) -> T + Sync) -> Result<Vec<T>> {
         let next = Mutex::new(0);
         let running = AtomicUsize::new(0);
         let begin = || {
@@ -52,7 +52,7 @@ impl Jobs {
         };
         let perform = |index: usize| {
             let _ends = Running(&running);
-            (index, work(index, &items[index]))
+            (index, work(&items[index]))
         };
 
         let workers = vec![(); self.most];
@@ -105,21 +105,21 @@ mod tests {
     fn only_the_least_run_at_once_while_no_cpu_is_free() {
         let running = AtomicUsize::new(0);
         let together = Barrier::new(2);
-        let work = |index: usize, (): &()| {
+        let work = |item: &usize| {
             assert!(running.fetch_add(1, Ordering::SeqCst) < 2);
             together.wait();
             running.fetch_sub(1, Ordering::SeqCst);
-            index
+            *item
         };
 
-        assert_eq!(Jobs { most: 4, ..Jobs::exactly(2) }.run(&[(); 6], work).unwrap(), [0, 1, 2, 3, 4, 5]);
+        assert_eq!(Jobs { most: 4, ..Jobs::exactly(2) }.run(&[0, 1, 2, 3, 4, 5], work).unwrap(), [0, 1, 2, 3, 4, 5]);
     }
 
     #[test]
     fn the_most_run_at_once_on_an_idle_machine() {
         let together = Barrier::new(4);
         let jobs = Jobs { most: 4, has_room: |_| true, ..Jobs::exactly(1) };
-        let leaders = jobs.run(&[(); 4], |_, ()| together.wait().is_leader());
+        let leaders = jobs.run(&[(); 4], |()| together.wait().is_leader());
 
         assert_eq!(leaders.unwrap().into_iter().filter(|is_leader| *is_leader).count(), 1);
     }

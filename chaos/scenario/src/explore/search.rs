@@ -10,11 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 
-use super::compare;
 use super::findings::Findings;
 use super::journal::{Entry, Journal};
 use super::runner::{Run, Runner};
 use super::trial::{self, Position, Trial};
+use super::{chain, compare};
+use crate::spec::operator::ApiFaultKind;
+use crate::trace::Checkpoint;
 use crate::world::say;
 
 /// One lost object can take many others with it, which the report then only names.
@@ -51,6 +53,18 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Returns whether one run has cleared all of these trials.
+    pub(super) fn clear(&self, trials: &[&Trial]) -> Result<bool> {
+        let shared = chain::joined(trials);
+        let is_clean = |run: Run| run.took_effect && self.suspects(&shared, &run).is_empty();
+        if !self.runner.run(&shared, Some(self.clean)).is_ok_and(is_clean) {
+            return Ok(false);
+        }
+
+        trials.iter().try_for_each(|trial| self.journal.add(Entry::Trial { name: trial.name(), took_effect: true }))?;
+        Ok(true)
+    }
+
     /// Enters the trial in the journal, unless it is to be repeated.
     pub(super) fn examine(&self, trial: &Trial) -> Result<()> {
         let run = match self.run(trial, Some(self.clean)) {
@@ -104,8 +118,7 @@ impl Search<'_> {
         let stages = trial::stages(self.runner.tasks);
 
         let mut suspects: Vec<Finding> = Vec::new();
-        for (position, checkpoint) in run.checkpoints.iter().skip_while(|(position, _)| *position != Position::Fault) {
-            let step = step_at(*position);
+        for (step, checkpoint) in comparable(trial, run) {
             if checkpoint.error.is_some() || stages.iter().all(|stage| *stage.end() != step) {
                 continue;
             }
@@ -189,4 +202,21 @@ impl Search<'_> {
 
         self.record(&smallest, "")
     }
+}
+
+/// The checkpoints from the end of the first fault on at which no fault disturbs the operator, each with its last step.
+pub(super) fn comparable<'a>(trial: &Trial, run: &'a Run) -> Vec<(usize, &'a Checkpoint)> {
+    let mut found = Vec::new();
+    let mut last_step = 0;
+    for (position, checkpoint) in &run.checkpoints {
+        if let Position::Step(step) = *position {
+            last_step = step;
+            let is_disturbed = trial.fault_during(step).is_some_and(|(it, _)| it.kind != ApiFaultKind::StaleReads);
+            if found.is_empty() || is_disturbed {
+                continue;
+            }
+        }
+        found.push((last_step, checkpoint));
+    }
+    found
 }

@@ -2,7 +2,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::spec;
-use crate::trace::{ObjectName, State, Write};
+use crate::trace::{Checkpoint, ObjectName, State, Write};
 use crate::verdict::Skipped;
 
 const SCENARIO: &str = "operator: {command: [./manager]}
@@ -116,7 +116,7 @@ fn every_trial_is_a_scenario_with_the_users_steps() {
         let expected: Vec<_> = trial.steps.iter().map(|step| (Position::Step(*step), &tasks[*step].work)).collect();
         assert_eq!(found, expected, "{text}");
 
-        let kind = trial.fault.as_ref().unwrap().0.kind;
+        let kind = trial.faults[0].0.kind;
         assert!(!(kind.stalls() && trial.faulted_steps().contains(&1)), "an expectation is stalled: {text}");
         kinds.insert(kind);
     }
@@ -173,5 +173,45 @@ fn parts_share_all_trials_and_only_the_whole_passes() {
         let results = journal::Results { trials: trials_run.collect(), ..journal::Results::default() };
         let verdict = coverage::verdict(&trials, part, &results);
         assert_eq!((verdict.passed, verdict.skipped), expected, "{}", verdict.detail);
+    }
+}
+
+#[test]
+fn trials_share_a_run_without_losing_a_comparison() {
+    let scenario = spec::read(SCENARIO, "test").unwrap();
+    let tasks = explorable(&scenario, SCENARIO).unwrap();
+    let write = Write { verb: "update".to_owned(), resource: "jobs.batch".to_owned() };
+    let trials = trial::candidates(&tasks, &vec![vec![write; 2]; 4], Duration::from_secs(2));
+    let stages = trial::stages(&tasks);
+
+    let compared = |trial: &Trial| {
+        let mut positions = Vec::new();
+        for step in &trial.steps {
+            positions.push(Position::Step(*step));
+            let last =
+                trial.fault_during(*step).and_then(|(_, window)| trial.steps.iter().rfind(|it| window.contains(it)));
+            positions.extend((last == Some(step)).then_some(Position::Fault));
+        }
+
+        let checkpoints = positions.into_iter().map(|it| (it, Checkpoint::default())).collect();
+        let run = Run { checkpoints, took_effect: true };
+        let steps = search::comparable(trial, &run).into_iter().map(|(step, _)| step);
+        steps.filter(|step| stages.iter().any(|it| it.end() == step)).collect::<BTreeSet<_>>()
+    };
+
+    let chains = chain::chains(&Vec::from_iter(&trials), &stages);
+    assert_eq!(chains.concat().len(), trials.len());
+    assert!(chains.len() < trials.len() * 2 / 3, "{} runs for {} trials", chains.len(), trials.len());
+    for chain in &chains {
+        let shared = chain::joined(chain);
+        let text = shared.render(&[], &tasks).0;
+        spec::read(&text, "test").unwrap();
+
+        assert_eq!(text.matches("during:").count(), chain.len(), "{text}");
+        assert!(chain.iter().all(|trial| compared(trial).is_subset(&compared(&shared))), "{text}");
+
+        let kinds = Vec::from_iter(shared.faults.iter().map(|(fault, _)| fault.kind));
+        let kills = kinds.iter().rposition(|kind| *kind == ApiFaultKind::KillOperator).unwrap_or(0);
+        assert!(kinds[..kills].iter().all(|kind| *kind == ApiFaultKind::KillOperator), "{text}");
     }
 }

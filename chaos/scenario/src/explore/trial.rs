@@ -1,5 +1,4 @@
-//! A trial is a selection of the user's steps with at most one fault. This module lists the trials, and writes each as a
-//! scenario.
+//! A trial is a selection of the user's steps with one fault. This module lists the trials, and writes each as a scenario.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,8 +12,8 @@ use crate::trace::Write;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Trial {
     pub(super) steps: Vec<usize>,
-    /// With the steps during which it is active.
-    pub(super) fault: Option<(ApiFault, RangeInclusive<usize>)>,
+    /// Each with the steps during which it is active. Only a run that trials share has several.
+    pub(super) faults: Vec<(ApiFault, RangeInclusive<usize>)>,
     /// A last step, which detects the finding.
     pub(super) assertion: Option<String>,
 }
@@ -29,12 +28,12 @@ pub(super) enum Position {
 
 impl Trial {
     pub(super) fn clean(tasks: &[&Task]) -> Self {
-        Self { steps: (0..tasks.len()).collect(), fault: None, assertion: None }
+        Self { steps: (0..tasks.len()).collect(), faults: Vec::new(), assertion: None }
     }
 
     /// The same in every run, unlike the limit of a stall.
     pub(super) fn name(&self) -> String {
-        self.fault.as_ref().map_or_default(|(fault, window)| {
+        self.faults.first().map_or_default(|(fault, window)| {
             format!(
                 "{} during steps {} to {}",
                 ApiFault { limit: None, ..fault.clone() },
@@ -45,7 +44,7 @@ impl Trial {
     }
 
     pub(super) fn without_fault(&self) -> Self {
-        Self { fault: None, ..self.clone() }
+        Self { faults: Vec::new(), ..self.clone() }
     }
 
     pub(super) fn retaining(&self, keeps: impl Fn(usize) -> bool) -> Self {
@@ -53,22 +52,27 @@ impl Trial {
     }
 
     pub(super) fn faulted_steps(&self) -> Vec<usize> {
-        let is_faulted = |step: &usize| self.fault.as_ref().is_some_and(|(_, window)| window.contains(step));
-        self.steps.iter().copied().filter(is_faulted).collect()
+        self.steps.iter().copied().filter(|step| self.fault_during(*step).is_some()).collect()
+    }
+
+    pub(super) fn fault_during(&self, step: usize) -> Option<&(ApiFault, RangeInclusive<usize>)> {
+        self.faults.iter().find(|(_, window)| window.contains(&step))
     }
 
     /// The scenario, which begins with the lines of `head`, and what its lines hold.
     pub(super) fn render(&self, head: &[String], tasks: &[&Task]) -> (String, BTreeMap<usize, Position>) {
-        let faulted = self.faulted_steps();
         let mut lines = [head, &["steps:".to_owned()]].concat();
         let mut positions = BTreeMap::new();
 
         for step in &self.steps {
-            if let Some((fault, _)) = self.fault.as_ref().filter(|_| faulted.first() == Some(step)) {
+            let active = self.fault_during(*step);
+            if let Some((fault, window)) = active
+                && self.steps.iter().find(|it| window.contains(it)) == Some(step)
+            {
                 positions.insert(lines.len() + 1, Position::Fault);
                 lines.extend([format!("- {fault}"), "  during:".to_owned()]);
             }
-            lines.push(format!("{}- {}", if faulted.contains(step) { "  " } else { "" }, tasks[*step].source));
+            lines.push(format!("{}- {}", if active.is_some() { "  " } else { "" }, tasks[*step].source));
             positions.insert(lines.len(), Position::Step(*step));
         }
         if let Some(assertion) = &self.assertion {
@@ -102,7 +106,7 @@ pub(super) fn candidates(tasks: &[&Task], writes: &[Vec<Write>], stall_limit: Du
         let is_unmet =
             |step| fault.kind.stalls() && step > trigger && window.contains(&step) && tasks[step].is_expectation();
         let kept = Trial::clean(tasks).retaining(|step| !is_unmet(step));
-        Trial { fault: Some((fault, window)), ..kept }
+        Trial { faults: vec![(fault, window)], ..kept }
     };
 
     let stages = stages(tasks);
