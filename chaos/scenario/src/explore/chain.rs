@@ -29,15 +29,11 @@ fn may_follow(later: &Trial, earlier: &Trial, stages: &[RangeInclusive<usize>]) 
     // Objects are compared at the end of each stage. Stale reads begin only after their steps.
     let keeps_comparisons =
         is_stale || stages.iter().any(|it| it.start() == window.start() && window.end() <= it.end());
-    // A restart or a new list would repair what a fault has damaged in the operator's memory.
+    // An operator may answer any fault by a restart or a new list, and so repair what another kind did to its memory.
     let is_last = is_stale && stages.last().is_some_and(|it| it.end() == window.end());
-    let keeps_memory = !resets_memory(second.kind) || first.kind == second.kind || is_last;
+    let keeps_memory = first.kind == second.kind || is_last;
 
     before.end() < window.start() && keeps_comparisons && keeps_memory
-}
-
-fn resets_memory(kind: ApiFaultKind) -> bool {
-    matches!(kind, ApiFaultKind::KillOperator | ApiFaultKind::StaleReads | ApiFaultKind::Relist)
 }
 
 /// One run with the faults of all.

@@ -68,6 +68,6 @@ pub(super) fn verdict(trials: &[Trial], part: Part, results: &Results) -> Verdic
     notes.extend(results.notes.iter().cloned());
 
     let verdict = Verdict::new(Kind::Expectation, "faults are explored".to_owned(), effective > 0, notes.join("; "));
-    let is_useless = effective == 0 && own > 0 && outcomes.len() == own;
+    let is_useless = effective == 0 && !outcomes.is_empty();
     if outcomes.len() < trials.len() && !is_useless { verdict.skip(Skipped::Incomplete) } else { verdict }
 }

@@ -167,13 +167,16 @@ fn parts_share_all_trials_and_only_the_whole_passes() {
         (parts[0], parts[2], true, incomplete),
         (parts[2], parts[2], true, (true, None)),
         (parts[0], parts[0], false, (false, None)),
-        (parts[0], parts[2], false, incomplete),
+        (parts[0], parts[2], false, (false, None)),
     ] {
         let trials_run = trials.iter().filter(|trial| ran.has(trial)).map(|trial| (trial.name(), took_effect));
         let results = journal::Results { trials: trials_run.collect(), ..journal::Results::default() };
         let verdict = coverage::verdict(&trials, part, &results);
         assert_eq!((verdict.passed, verdict.skipped), expected, "{}", verdict.detail);
     }
+
+    let before_any_trial = coverage::verdict(&trials, parts[2], &journal::Results::default());
+    assert_eq!((before_any_trial.passed, before_any_trial.skipped), incomplete);
 }
 
 #[test]
@@ -211,7 +214,7 @@ fn trials_share_a_run_without_losing_a_comparison() {
         assert!(chain.iter().all(|trial| compared(trial).is_subset(&compared(&shared))), "{text}");
 
         let kinds = Vec::from_iter(shared.faults.iter().map(|(fault, _)| fault.kind));
-        let kills = kinds.iter().rposition(|kind| *kind == ApiFaultKind::KillOperator).unwrap_or(0);
-        assert!(kinds[..kills].iter().all(|kind| *kind == ApiFaultKind::KillOperator), "{text}");
+        let before_last = kinds.strip_suffix(&[ApiFaultKind::StaleReads]).unwrap_or(&kinds);
+        assert!(before_last.iter().all(|kind| *kind == kinds[0]), "{text}");
     }
 }
