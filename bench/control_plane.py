@@ -50,6 +50,7 @@ class ControlPlane:
     def __init__(self, stack: ExitStack, quorate: Path, peers: Path | None = None, *flags: str, has_controllers: bool = True) -> None:
         self.stack = stack
         self.quorate = quorate
+        self.is_upstream = peers is not None
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-bench-")))
         self.kubeconfig = self.home / "kubeconfig"
         self.client = [tool("kubectl"), f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.home / 'cache'}"]

@@ -13,8 +13,8 @@ from harness import commands
 CHANGES = 5
 #: Longer than our controllers and upstream's collect changes before they write.
 WINDOW_SECONDS = 1.2
-#: A control plane has settled if it uses less of a core for each of its processes. Upstream's four need that with 300 idle nodes.
-QUIET_CORES = 0.1
+#: A control plane that uses less of a core has settled. Upstream's never gets below ours with 300 idle nodes.
+QUIET_CORES, UPSTREAM_QUIET_CORES = 0.1, 0.4
 
 
 @dataclass
@@ -50,7 +50,8 @@ class Trial:
         return (self.cpu_seconds() - before) / WINDOW_SECONDS
 
     def settle(self) -> None:
-        until("an idle control plane", lambda: self.busy_cores() < QUIET_CORES * len(self.plane.pids), pause=0)
+        quiet = UPSTREAM_QUIET_CORES if self.plane.is_upstream else QUIET_CORES
+        until("an idle control plane", lambda: self.busy_cores() < quiet, pause=0)
 
     def idle_cores(self) -> float:
         self.settle()
