@@ -11,6 +11,7 @@ pub mod federation;
 pub mod fencing;
 pub mod join;
 pub mod media_type;
+pub mod member_state;
 pub mod members;
 pub mod network;
 pub mod node;

@@ -6,6 +6,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_api::quorate::member_state::{Contact, DEAD, Facts, NOT_STARTED, Role};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ struct Peer {
     api_address: String,
     alive: bool,
     fenced: bool,
-    role: String,
+    role: Role,
     witness: bool,
     joined: Option<bool>,
     timing: Option<Timing>,
@@ -125,7 +126,6 @@ pub(crate) struct Member {
     pub name: String,
     pub zone: String,
     pub address: String,
-    /// The words of `quorate status`, and `unreachable`: the console has lost it, and its peers have not yet.
     pub state: &'static str,
     /// Log entries that it has applied fewer than the most advanced member.
     pub lag: Option<u64>,
@@ -210,8 +210,8 @@ impl Quorum {
     fn view(&self, now: Instant) -> View {
         let (known, own) = (&self.known, &self.endpoints[&self.chosen]);
         let members: Vec<Member> = known.members.iter().map(|peer| self.member(peer, now)).collect();
-        let voters = || known.members.iter().zip(&members).filter(|(peer, _)| peer.role == "voter");
-        let alive = voters().filter(|(_, member)| !matches!(member.state, "dead" | "not started")).count();
+        let voters = || known.members.iter().zip(&members).filter(|(peer, _)| peer.role == Role::Voter);
+        let alive = voters().filter(|(_, member)| !matches!(member.state, DEAD | NOT_STARTED)).count();
         let failure = || own.failure.clone().unwrap_or_else(|| "no answer".to_owned());
         View {
             via: own.status.as_ref().map_or(&self.chosen, |status| &status.member).clone(),
@@ -239,18 +239,16 @@ impl Quorum {
         let own_view = direct.and_then(|own| own.members.iter().find(|member| member.name == peer.name));
         let completes_work = own_view.unwrap_or(peer).timing.as_ref().is_none_or(|timing| timing.ready);
         let is_ready = completes_work && direct.is_none_or(|own| own.ready);
-        let state = match peer.role.as_str() {
-            _ if peer.joined == Some(false) => "not started",
-            _ if direct.is_none() && !peer.alive => "dead",
-            _ if peer.fenced => "fenced",
-            _ if direct.is_none() && was_reached => "unreachable",
-            "joining" => "catching up",
-            _ if !is_ready => "not ready",
-            _ if self.known.leader.as_ref() == Some(&peer.name) => "leader",
-            "learner" => "learner",
-            _ if peer.witness => "witness",
-            _ => "follower",
+        let contact = match direct {
+            _ if peer.joined == Some(false) => Contact::Never,
+            None if !peer.alive => Contact::Lost,
+            None if was_reached => Contact::Doubtful,
+            _ => Contact::Alive,
         };
+        let is_leader = self.known.leader.as_ref() == Some(&peer.name);
+        let facts =
+            Facts { role: peer.role, contact, is_fenced: peer.fenced, is_ready, is_leader, is_witness: peer.witness };
+
         let applied = direct.map(|own| own.applied_index).or(peer.timing.as_ref().map(|timing| timing.applied_index));
         let newest = self.fresh(now).map(|status| status.applied_index).max().unwrap_or(self.known.applied_index);
         let trip = |timing: &Timing| timing.round_trips.get(self.known.leader.as_ref()?).copied();
@@ -258,7 +256,7 @@ impl Quorum {
             name: peer.name.clone(),
             zone: peer.zone.clone(),
             address: peer.api_address.clone(),
-            state,
+            state: facts.state(),
             lag: applied.map(|applied| newest.saturating_sub(applied)),
             round_trip: peer.timing.as_ref().and_then(trip),
             fsync: peer.figures.as_ref().and_then(|figures| figures.fsync),

@@ -10,6 +10,7 @@ use anyhow::Context;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
+use quorate_api::quorate::member_state::{Contact, Facts, Role};
 use quorate_api::quorate::routes::STATUS_PATH;
 use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
@@ -126,16 +127,6 @@ pub struct Timing {
     election_timeout: u64,
     pub ready: bool,
     applied_index: u64,
-}
-
-/// What part a member has in decisions.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Role {
-    #[default]
-    Voter,
-    Joining,
-    Learner,
 }
 
 /// How a member seals what it stores.
@@ -326,17 +317,21 @@ pub fn members(status: &Status) -> String {
 }
 
 fn state(status: &Status, member: &Member) -> &'static str {
-    match member.role {
-        _ if !member.joined => "not started",
-        _ if !member.alive => "dead",
-        _ if member.fenced => "fenced",
-        Role::Voter | Role::Learner if member.timing.as_ref().is_some_and(|timing| !timing.ready) => "not ready",
-        _ if status.leader.as_deref() == Some(&member.name) => "leader",
-        Role::Joining => "catching up",
-        Role::Learner => "learner",
-        Role::Voter if member.witness => "witness",
-        Role::Voter => "follower",
-    }
+    let contact = match (member.joined, member.alive) {
+        (false, _) => Contact::Never,
+        (true, false) => Contact::Lost,
+        (true, true) => Contact::Alive,
+    };
+
+    let facts = Facts {
+        role: member.role,
+        contact,
+        is_fenced: member.fenced,
+        is_ready: member.timing.as_ref().is_none_or(|timing| timing.ready),
+        is_leader: status.leader.as_deref() == Some(&member.name),
+        is_witness: member.witness,
+    };
+    facts.state()
 }
 
 fn render_timings(text: &mut String, members: &[Member]) {

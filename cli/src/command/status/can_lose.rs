@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use anyhow::bail;
+use quorate_api::quorate::member_state::Role;
 use quorate_env::Env;
 use quorate_operations::backup_age::loss_notes;
-use quorate_operations::status::{Member, Role, Status};
+use quorate_operations::status::{Member, Status};
 use quorate_reflector::client::Client;
 
 use crate::flags::commands::Status as Flags;
