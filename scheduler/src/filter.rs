@@ -88,10 +88,23 @@ pub(crate) fn fit_error(nodes: usize, reasons: &BTreeMap<String, usize>) -> Stri
     format!("0/{nodes} nodes are available:{texts}")
 }
 
+/// Equal for pods to which [`may_depend_on`] gives the same answer for every node.
+pub(crate) type NodeChoice = Option<Box<str>>;
+
+pub(crate) fn node_choice(pod: &PodInfo) -> NodeChoice {
+    let text = |path: &[&str]| pod.value(path).map_or_default(ToString::to_string);
+    let choice = || format!("{};{}", text(&["nodeSelector"]), text(&["affinity", "nodeAffinity"])).into();
+    (!looks_at_other_nodes(pod)).then(choice)
+}
+
 /// False if the pod cannot run on the node whatever room it has, and its own rules look at no other node.
 pub(crate) fn may_depend_on(pod: &PodInfo, node: &NodeInfo) -> bool {
+    looks_at_other_nodes(pod) || node_affinity::matches(pod, node)
+}
+
+fn looks_at_other_nodes(pod: &PodInfo) -> bool {
     let has_neighbours = !(pod.affinity.required.is_empty() && pod.affinity.required_anti.is_empty());
-    pod.is_in_group() || has_neighbours || !pod.spread.is_empty() || node_affinity::matches(pod, node)
+    pod.is_in_group() || has_neighbours || !pod.spread.is_empty()
 }
 
 // === impl FilterSet ===

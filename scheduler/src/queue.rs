@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_env::clock::Instant;
 
-use crate::filter::FilterSet;
+use crate::filter::{FilterSet, NodeChoice};
 use crate::pod::PodKey;
 
 /// Upstream's `podInitialBackoffSeconds` and `podMaxBackoffSeconds`.
@@ -21,7 +21,7 @@ const FEW: usize = 1000;
 enum Place {
     Active(Order),
     Backoff { until: Instant },
-    Unschedulable { since: Instant, kept_by: FilterSet },
+    Unschedulable { since: Instant, kept_by: FilterSet, choice: NodeChoice },
 }
 
 /// Highest priority first, then first come.
@@ -40,8 +40,8 @@ pub(crate) struct Queue {
     active: BTreeSet<Order>,
     /// Those that wait, by when they are tried again whatever happens.
     due: BTreeSet<(Instant, PodKey)>,
-    /// Those that wait for a change, by the rules that kept them.
-    unschedulable: BTreeMap<FilterSet, BTreeSet<PodKey>>,
+    /// Those that wait for a change, by the rules that kept them and by the nodes that concern them.
+    unschedulable: BTreeMap<FilterSet, BTreeMap<NodeChoice, BTreeSet<PodKey>>>,
     backing_off: usize,
     arrivals: u64,
 }
@@ -83,8 +83,8 @@ impl Queue {
                 self.active.insert(order.clone());
             }
             Place::Backoff { .. } => self.backing_off += 1,
-            Place::Unschedulable { kept_by, .. } => {
-                self.unschedulable.entry(*kept_by).or_default().insert(key.clone());
+            Place::Unschedulable { kept_by, choice, .. } => {
+                self.unschedulable.entry(*kept_by).or_default().entry(choice.clone()).or_default().insert(key.clone());
             }
         }
         self.entries.insert(key, entry);
@@ -105,12 +105,11 @@ impl Queue {
                 self.active.remove(order);
             }
             Place::Backoff { .. } => self.backing_off -= 1,
-            Place::Unschedulable { kept_by, .. } => {
-                if let Some(keys) = self.unschedulable.get_mut(kept_by) {
-                    keys.remove(key);
-                    if keys.is_empty() {
-                        self.unschedulable.remove(kept_by);
-                    }
+            Place::Unschedulable { kept_by, choice, .. } => {
+                if let Some(groups) = self.unschedulable.get_mut(kept_by)
+                    && groups.get_mut(choice).is_some_and(|keys| keys.remove(key) && keys.is_empty())
+                {
+                    groups.remove(choice);
                 }
             }
         }
@@ -130,11 +129,11 @@ impl Queue {
         key: PodKey,
         priority: i64,
         attempts: u32,
-        kept_by: FilterSet,
+        (kept_by, choice): (FilterSet, NodeChoice),
         now: Instant,
     ) {
         self.remove(&key);
-        self.enter(key, Entry { priority, attempts, place: Place::Unschedulable { since: now, kept_by } });
+        self.enter(key, Entry { priority, attempts, place: Place::Unschedulable { since: now, kept_by, choice } });
     }
 
     /// An attempt failed for a passing reason (a lost race, an error): wait for a time.
@@ -149,10 +148,13 @@ impl Queue {
         self.wake_if(rules, now, |_| true);
     }
 
-    /// As [`Self::wake`], for a change that concerns only some pods.
+    /// As [`Self::wake`], for a change that concerns only some pods. One pod answers for all of its [`NodeChoice`].
     pub(crate) fn wake_if(&mut self, rules: FilterSet, now: Instant, is_concerned: impl Fn(&PodKey) -> bool) {
         let kept = self.unschedulable.iter().filter(|(kept_by, _)| kept_by.intersects(rules));
-        let woken: Vec<PodKey> = kept.flat_map(|(_, keys)| keys).filter(|key| is_concerned(key)).cloned().collect();
+        let groups = kept.flat_map(|(_, groups)| groups.values());
+        let woken: Vec<PodKey> =
+            groups.filter(|keys| keys.first().is_some_and(&is_concerned)).flatten().cloned().collect();
+
         let longest = if self.entries.len() <= FEW { INITIAL_BACKOFF } else { MAX_BACKOFF };
         for key in woken {
             let Some(entry) = self.remove(&key) else { continue };
@@ -221,7 +223,7 @@ mod tests {
         for (pods, wait) in [(1, INITIAL_BACKOFF), (FEW + 1, Duration::from_secs(4))] {
             let (mut queue, start) = (Queue::default(), now());
             for number in 0..pods {
-                queue.put_unschedulable(key(&number.to_string()), 0, 3, FilterSet::ALL, start);
+                queue.put_unschedulable(key(&number.to_string()), 0, 3, (FilterSet::ALL, None), start);
             }
             queue.wake(FilterSet::ALL, start);
             assert_eq!(queue.pop(), None);
@@ -234,7 +236,7 @@ mod tests {
     #[test]
     fn waiting_ends_by_itself() {
         let (mut queue, start) = (Queue::default(), now());
-        queue.put_unschedulable(key("a"), 0, 1, FilterSet::ALL, start);
+        queue.put_unschedulable(key("a"), 0, 1, (FilterSet::ALL, None), start);
         assert_eq!(queue.release(start), Some(start + MAX_UNSCHEDULABLE));
         queue.release(start + MAX_UNSCHEDULABLE);
         assert_eq!(queue.lengths(), (1, 0, 0));
@@ -256,8 +258,14 @@ mod tests {
     fn only_what_a_change_may_help_is_woken() {
         let (mut queue, start) = (Queue::default(), now());
         let later = start + MAX_BACKOFF;
-        queue.put_unschedulable(key("ports"), 0, 1, FilterSet::new(&[Filter::NodePorts]), start);
-        queue.put_unschedulable(key("affinity"), 0, 1, FilterSet::new(&[Filter::InterPod, Filter::Taints]), start);
+        queue.put_unschedulable(key("ports"), 0, 1, (FilterSet::new(&[Filter::NodePorts]), None), start);
+        queue.put_unschedulable(
+            key("affinity"),
+            0,
+            1,
+            (FilterSet::new(&[Filter::InterPod, Filter::Taints]), None),
+            start,
+        );
         queue.wake(FilterSet::NEIGHBOURS, later);
         assert_eq!(queue.pop(), Some((key("affinity"), 2)));
         assert_eq!((queue.pop(), queue.lengths()), (None, (0, 0, 1)));
@@ -267,12 +275,27 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_compared_with_one_of_the_pods_that_choose_alike() {
+        let (mut queue, start) = (Queue::default(), now());
+        for (disk, number) in ["ssd", "tape"].into_iter().flat_map(|disk| (0..50).map(move |number| (disk, number))) {
+            queue.put_unschedulable(key(&format!("{disk}-{number}")), 0, 1, (FilterSet::ALL, Some(disk.into())), start);
+        }
+
+        let asked = std::cell::Cell::new(0);
+        queue.wake_if(FilterSet::ALL, start + MAX_BACKOFF, |key| {
+            asked.update(|count| count + 1);
+            key.1.starts_with("ssd")
+        });
+        assert_eq!((asked.get(), queue.lengths()), (2, (50, 0, 50)));
+    }
+
+    #[test]
     fn every_place_is_counted() {
         let (mut queue, start) = (Queue::default(), now());
         queue.put(key("a"), 0);
         queue.put_backoff(key("b"), 0, 1, start);
-        queue.put_unschedulable(key("c"), 0, 1, FilterSet::ALL, start);
-        queue.put_unschedulable(key("d"), 0, 1, FilterSet::new(&[Filter::NodePorts]), start);
+        queue.put_unschedulable(key("c"), 0, 1, (FilterSet::ALL, None), start);
+        queue.put_unschedulable(key("d"), 0, 1, (FilterSet::new(&[Filter::NodePorts]), None), start);
         assert_eq!(queue.lengths(), (1, 1, 2));
         queue.wake(FilterSet::new(&[Filter::Taints]), start);
         assert_eq!(queue.lengths(), (1, 2, 1));

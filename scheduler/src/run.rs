@@ -569,7 +569,8 @@ impl Scheduler {
         let now = self.env.clock.now();
         let is_early = diagnosis.obstacle.is_some() || self.view.preemption.nomination(&pod.key).is_some();
         let since = now.checked_sub(INITIAL_BACKOFF).filter(|_| attempts == 1 && is_early);
-        self.queue.put_unschedulable(pod.key, pod.priority, attempts, diagnosis.rules, since.unwrap_or(now));
+        let wait = (diagnosis.rules, filter::node_choice(&pod));
+        self.queue.put_unschedulable(pod.key, pod.priority, attempts, wait, since.unwrap_or(now));
     }
 
     fn settle(&mut self, bound: Bound) {

@@ -92,7 +92,13 @@ impl Scheduler {
         let mut generated = pod.device_claims().filter(|own| own.is_generated).filter_map(|own| own.key(pod));
         let waits = generated.any(|key| self.view.devices.claim(&key).is_none());
         if waits {
-            self.queue.put_unschedulable(pod.key.clone(), pod.priority, 0, FilterSet::default(), self.env.clock.now());
+            self.queue.put_unschedulable(
+                pod.key.clone(),
+                pod.priority,
+                0,
+                (FilterSet::default(), None),
+                self.env.clock.now(),
+            );
         }
         waits
     }

@@ -154,7 +154,8 @@ impl Scheduler {
     }
 
     fn park(&mut self, pod: &PodInfo, attempts: u32, rules: FilterSet) {
-        self.queue.put_unschedulable(pod.key.clone(), pod.priority, attempts, rules, self.env.clock.now());
+        let wait = (rules, crate::filter::node_choice(pod));
+        self.queue.put_unschedulable(pod.key.clone(), pod.priority, attempts, wait, self.env.clock.now());
     }
 
     /// Continues for a pod that is scheduled by itself, confined to its group's domain. Otherwise its gang has been dealt with.
