@@ -654,7 +654,7 @@ impl Owner {
         let in_wireguard = self.nodes.values().filter_map(|node| node.pods.filter(|_| is_encrypted));
         let in_wireguard = in_wireguard.map(|pods| vxlan::node_address(pods).into());
         let nodes = self.nodes.entries().filter_map(|entry| entry.address(family)).chain(in_wireguard);
-        self.paths.set(Wanted {
+        let wanted = Wanted {
             routes: routes::plan(self.nodes.values().filter(|_| !is_encrypted), own),
             forced: self
                 .nodes
@@ -672,8 +672,8 @@ impl Owner {
             announces_ipv6: self.nodes.entry(own).is_some_and(|entry| entry.routes_ipv6),
             is_encrypted,
             nodes: nodes.collect(),
-        });
-        self.paths.converge().await;
+        };
+        self.paths.set(wanted).await;
         self.publish_targets();
     }
 

@@ -39,7 +39,7 @@ pub(super) enum PathError {
     Refused { range: Ipv4Net, next_hop: Ipv4Addr, source: NetlinkError },
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Wanted {
     /// The pod range and the address of every other node.
     pub(super) routes: Routes,
@@ -103,8 +103,13 @@ impl Paths {
         }
     }
 
-    pub(super) fn set(&mut self, wanted: Wanted) {
-        self.wanted = wanted;
+    /// The kernel's table is read only if a route may change. A node's readiness decides only whether it is probed.
+    pub(super) async fn set(&mut self, wanted: Wanted) {
+        self.wanted.ready.clone_from(&wanted.ready);
+        if self.wanted != wanted || self.written.is_none() {
+            self.wanted = wanted;
+            self.converge().await;
+        }
     }
 
     pub(super) async fn converge(&mut self) {
