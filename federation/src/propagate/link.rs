@@ -1,5 +1,7 @@
 //! What is wanted in one member, what it has, and the queue of differences.
 
+mod entries;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -11,12 +13,15 @@ use quorate_env::clock::Instant;
 use serde_json::Value;
 use tokio::sync::Notify;
 
+use self::entries::Entries;
+pub(super) use self::entries::Sampled;
 use super::decisions::render::{self, Target};
 use super::inputs::claims::{Claims, Holdings};
 use super::inputs::deletion::Options;
 use super::inputs::kinds::{self, Kind, ObjectKey, within};
 use super::inputs::marks::{Marks, Origin};
 use super::status::merge::count;
+use super::status::readiness::has_status;
 use super::status::report::State;
 use super::{Changed, FIELD_MANAGER, Hub};
 use crate::client::{Client, Error, items, text};
@@ -77,7 +82,7 @@ pub(super) enum Kept {
 }
 
 /// Why a copy has more replicas than its target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Surplus {
     Moving,
     Claims,
@@ -225,6 +230,27 @@ impl Entry {
         if let Want::Apply(target) = &self.want { Some(target) } else { None }
     }
 
+    /// The decision that wants the copy, or else the one that made it.
+    pub(super) fn decision(&self) -> Option<&str> {
+        self.target().map(|target| &*target.decision).or(self.copy.as_ref().map(|copy| &*copy.decision))
+    }
+
+    pub(super) fn is_workload(&self) -> bool {
+        self.target().is_some_and(|target| target.template.is_workload())
+    }
+
+    pub(super) fn has_unplaced_replicas(&self) -> bool {
+        self.target().is_some_and(|target| target.unplaced > 0)
+    }
+
+    /// The copy has a status, although its custom kind declares none.
+    pub(super) fn has_undeclared_status(&self) -> bool {
+        let declares_none =
+            |target: &Target| target.template.kind.definition.is_some() && !target.adaptation.declares_status;
+        self.target().is_none_or(|target| declares_none(target))
+            && self.copy.as_ref().is_some_and(|copy| has_status(&copy.status))
+    }
+
     pub(super) fn is_applied(&self) -> bool {
         matches!(self.outcome, Some((State::Applied, _)))
     }
@@ -281,8 +307,7 @@ pub(super) enum Listing {
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    /// Boxed, because keys arrive in order and leave the nodes of the tree half empty.
-    pub entries: BTreeMap<ObjectKey, Box<Entry>>,
+    pub entries: Entries,
     pub queue: BTreeSet<ObjectKey>,
     pub retries: BTreeSet<(Instant, ObjectKey)>,
     /// The kinds to watch: those that are wanted here, or were found here.

@@ -2,6 +2,7 @@
 //!
 //! These modules only compute. The planner stores their results.
 
+pub(super) mod class;
 pub(super) mod merge;
 pub(super) mod readiness;
 pub mod report;

@@ -106,8 +106,8 @@ struct Progress {
 
 /// Whether a copy or replica waits to leave. If none does in any cluster, no move starts.
 pub(crate) fn may_leave(copies: &Copies, namespace: &str) -> bool {
-    within(&copies.entries, namespace)
-        .any(|(_, entry)| matches!(entry.want, Want::Wait(..)) || entry.surplus == Some(Surplus::Moving))
+    let waits = |entry: &Entry| matches!(entry.want, Want::Wait(..)) || entry.surplus == Some(Surplus::Moving);
+    !copies.entries.sample(namespace, |_, entry| waits(entry).into()).is_empty()
 }
 
 /// The status of the old copies of each object that is moving.

@@ -7,7 +7,7 @@ use crate::client::items;
 use crate::members::Reach;
 use crate::placement::decide::{Note, listed};
 use crate::placement::rollout::Progress;
-use crate::propagate::inputs::kinds::{self, Kind, ObjectKey, within};
+use crate::propagate::inputs::kinds::{self, Kind, ObjectKey};
 use crate::propagate::inputs::template::Template;
 use crate::propagate::link::Entry;
 use crate::propagate::rollout::revision::{Version, key_of};
@@ -118,17 +118,11 @@ impl Inputs {
 
     /// The objects that have a status in some cluster, although their kinds declare none.
     pub(super) fn reported(&self, namespace: &str) -> BTreeSet<ObjectKey> {
-        let is_reported = |entry: &Entry| {
-            entry.target().is_none_or(|target| !target.adaptation.declares_status)
-                && entry.copy.as_ref().is_some_and(|copy| readiness::has_status(&copy.status))
-        };
-
         let mut reported = BTreeSet::new();
         for peer in self.peers.values() {
             let copies = peer.link.copies.lock();
-            reported.extend(
-                within(&copies.entries, namespace).filter(|(_, entry)| is_reported(entry)).map(|(key, _)| key.clone()),
-            );
+            let entries = copies.entries.select(namespace, Entry::has_undeclared_status);
+            reported.extend(entries.into_iter().map(|(key, _)| key.clone()));
         }
         reported
     }

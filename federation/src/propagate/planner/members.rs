@@ -66,7 +66,7 @@ impl Peer {
             return false;
         }
 
-        for (key, entry) in &mut copies.entries {
+        for (key, entry) in copies.entries.iter_mut() {
             entry.failures = entry.failures.min(1);
             copies.queue.insert(key.clone());
         }

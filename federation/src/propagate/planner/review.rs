@@ -23,7 +23,7 @@ const KEEP: &str = "keep";
 /// Each action with the object's namespace and name. `None` until every copy has been compared with its template.
 fn changes(copies: &Copies, fresh: &BTreeSet<String>) -> Option<Vec<(&'static str, String)>> {
     let mut changes = Vec::new();
-    for (key, entry) in &copies.entries {
+    for (key, entry) in copies.entries.iter() {
         let is_unserved = matches!(copies.kinds.get(&key.kind), Some(Listing::Failed(_)));
         let action = match (&entry.want, entry.outcome.as_ref().map(|outcome| outcome.0)) {
             (Want::Apply(_) | Want::Leave(_), None) if !is_unserved => return None,
@@ -169,7 +169,7 @@ impl Planner {
         restore.accepted = revisions.fold(restore.accepted, u64::max);
         let identities = [&peer.link.uid, &peer.member.cluster.status.cluster_id];
         restore.released.extend(identities.into_iter().filter(|id| !id.is_empty()).cloned());
-        for (key, entry) in &mut copies.entries {
+        for (key, entry) in copies.entries.iter_mut() {
             entry.failures = entry.failures.min(1);
             copies.queue.insert(key.clone());
         }

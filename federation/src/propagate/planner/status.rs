@@ -19,7 +19,7 @@ use crate::placement::policy::PolicyName;
 use crate::placement::rollout::Phase;
 use crate::propagate::inputs::kinds::{self, ObjectKey, within};
 use crate::propagate::inputs::template::{Template, is_finished};
-use crate::propagate::link::{Kept, Observed, Surplus, Want};
+use crate::propagate::link::{Entry, Kept, Observed, Surplus, Want};
 use crate::propagate::rollout::failure::{show_failure, without_failure};
 use crate::propagate::status::merge::{Part, drop_unused_claims, limit_to_existing, merge, summary_replica_set};
 use crate::propagate::status::readiness::{self, Readiness};
@@ -75,8 +75,8 @@ impl Inputs {
                 namespace,
                 &unit.name,
             );
-            let targets = within(&copies.entries, namespace).filter_map(|(_, entry)| entry.target());
-            let short = targets.filter(|target| target.unplaced > 0 && target.decision == unit.name);
+            let short = copies.entries.select(namespace, Entry::has_unplaced_replicas);
+            let short = short.iter().filter_map(|(_, entry)| entry.target()).filter(|it| it.decision == unit.name);
             unplaced.extend(short.map(|target| format!("{} of {}", target.unplaced, target.template.key)));
         }
         if !unplaced.is_empty() {
@@ -119,8 +119,9 @@ impl Inputs {
     /// Names the copies and replicas that still run because stopping them could delete claims.
     fn kept_running(&self, namespace: &str, unit: &Unit, is_fenced: bool) -> Vec<Note> {
         let (mut copies, mut replicas) = (Vec::new(), Vec::new());
+        let may_run = |entry: &Entry| matches!(entry.want, Want::Keep(_)) || entry.surplus == Some(Surplus::Claims);
         for (cluster, peer) in &self.peers {
-            for (key, entry) in within(&peer.link.copies.lock().entries, namespace) {
+            for (key, entry) in peer.link.copies.lock().entries.select(namespace, may_run) {
                 match &entry.want {
                     Want::Keep(Kept::Running(successor)) if *successor == unit.name => {
                         copies.push(format!("{key} in {cluster}"));

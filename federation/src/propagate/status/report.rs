@@ -11,8 +11,8 @@ use crate::client::{condition, items};
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::Policy;
-use crate::propagate::inputs::kinds::{ObjectKey, within};
-use crate::propagate::link::{Copies, Entry, Kept, Listing, Step, Surplus, Want};
+use crate::propagate::inputs::kinds::ObjectKey;
+use crate::propagate::link::{Copies, Entry, Kept, Listing, Sampled, Step, Surplus, Want};
 
 /// The most copies that one status lists.
 const COPIES_MAX: usize = 200;
@@ -157,6 +157,29 @@ fn state(site: &Site<'_>, key: &ObjectKey, entry: &Entry) -> (State, String) {
     }
 }
 
+fn has_row(entry: &Entry, state: State) -> bool {
+    entry.is_workload() || !matches!(state, State::Applied | State::Unreachable)
+}
+
+/// The decision's entries that its report may name. No row is listed whose state is at most the `cutoff`.
+fn sample<'a>(site: &Site<'a>, namespace: &str, decision: &str, cutoff: Option<State>) -> Vec<Sampled<'a>> {
+    // A status in another cluster is no part of a class, so all objects of such a kind are read.
+    let reported_kinds: BTreeSet<&str> = site.reported.iter().map(|key| &*key.kind).collect();
+    site.copies.entries.sample(namespace, |key, entry| {
+        let is_listed = |state: State| has_row(entry, state) && cutoff.is_none_or(|cutoff| state > cutoff);
+        let is_custom = entry.target().is_some_and(|target| target.template.kind.definition.is_some());
+        if entry.decision() != Some(decision) {
+            0
+        } else if is_custom && reported_kinds.contains(&*key.kind) {
+            usize::MAX
+        } else if is_listed(state(site, key, entry).0) {
+            COPIES_MAX
+        } else {
+            FIELDS_ADDED.1
+        }
+    })
+}
+
 fn kept(why: &Kept) -> &'static str {
     match why {
         Kept::Data => "kept with its data",
@@ -195,14 +218,8 @@ impl Report {
         }
         // The rows are sorted. One that is no worse than the last of a full list would be dropped.
         let cutoff = self.copies.get(COPIES_MAX - 1).map(|row| row.state);
-        for (key, entry) in within(&site.copies.entries, namespace) {
-            let owner =
-                entry.target().map(|target| &*target.decision).or(entry.copy.as_ref().map(|copy| &*copy.decision));
-            if owner != Some(decision) {
-                continue;
-            }
+        for (key, entry, alike) in sample(site, namespace, decision, cutoff) {
             let (state, message) = state(site, key, entry);
-            let is_workload = entry.target().is_some_and(|target| target.template.is_workload());
             let part = part(cluster, entry, site.lost.is_none());
             if entry.target().is_some() && state != State::Existing {
                 let readiness =
@@ -228,9 +245,10 @@ impl Report {
                     summary.message = format!("waits for {}", site.awaited);
                 }
             }
-            if !is_workload && matches!(state, State::Applied | State::Unreachable) {
+            if !has_row(entry, state) {
                 continue;
             }
+            self.omitted += alike;
             if cutoff.is_some_and(|cutoff| state <= cutoff) {
                 self.omitted += 1;
                 continue;

@@ -45,7 +45,7 @@ pub(crate) async fn run(link: Arc<Link>, mut reachable: Receiver<bool>) {
         // Now, because the planner may see the member's return before this task does.
         let copies = &mut *link.copies.lock();
         copies.kinds.values_mut().for_each(|listing| *listing = Listing::Outstanding);
-        for entry in copies.entries.values_mut() {
+        for (_, entry) in copies.entries.iter_mut() {
             entry.busy = false;
         }
     }

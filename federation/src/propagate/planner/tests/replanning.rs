@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::lab::Lab;
 use super::{CLAIMS, create, make_ready, only, stateful_set, with};
+use crate::client::items;
 use crate::propagate::planner::TICK;
 
 #[tokio::test(start_paused = true)]
@@ -138,4 +139,36 @@ async fn budgets_follow_a_workload_that_is_relabelled_or_deleted() {
     lab.hub.set("deployments", "shop", "app-0", None);
     lab.settle().await;
     assert_eq!(minimum(&lab, "any"), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_report_of_a_large_namespace_counts_and_follows_the_copies_that_it_does_not_list() {
+    const COUNT: usize = 210;
+    let name = |index: usize| format!("app-{index:03}");
+    let last = name(COUNT - 1);
+    let mut lab = Lab::new();
+    for name in (0..COUNT).map(name) {
+        deploy(&lab, &name, &name);
+    }
+    lab.place("shop", only("eu")).await;
+    let summary = |lab: &Lab| {
+        let report = lab.report("shop");
+        json!([report["ready"], items(&report, "/copies").len(), report["omitted"], report["copies"][0]["object"]])
+    };
+
+    for index in 0..COUNT - 1 {
+        make_ready(&lab.eu, "deployments", &name(index));
+    }
+    lab.settle().await;
+    assert_eq!(summary(&lab), json!([false, 200, 10, "deployment.apps/app-000"]));
+
+    make_ready(&lab.eu, "deployments", &last);
+    lab.hub.set("deployments", "shop", "app-000", None);
+    lab.settle().await;
+    assert_eq!(summary(&lab), json!([true, 200, 9, "deployment.apps/app-001"]));
+
+    lab.eu.refuse_writes(Some("deployments"));
+    deploy(&lab, &last, "other");
+    lab.settle().await;
+    assert_eq!(summary(&lab), json!([false, 200, 9, format!("deployment.apps/{last}")]));
 }

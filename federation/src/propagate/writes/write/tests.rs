@@ -94,7 +94,7 @@ async fn a_busy_member_fails_no_copy_and_is_retried_with_jitter() {
         let copy = Some(Arc::new(Observed::new(&kind, json!({"metadata": {}})).unwrap().0));
         let mut entry = Entry { want: Want::Leave(Step::Remove), copy, failures: 20, ..Entry::default() };
         let task = Task::take(key.clone(), &kind, &mut entry, false);
-        link.copies.lock().entries.insert(key.clone(), Box::new(entry));
+        link.copies.lock().entries.entry(key.clone()).insert_entry(Box::new(entry));
         perform(&link, task).await;
         let entry = link.copies.lock().entries.remove(&key).unwrap();
         assert_eq!(entry.outcome.unwrap().0, State::DeletionPending);
