@@ -50,6 +50,7 @@ mod servicecidr;
 mod slices;
 mod statefulset;
 mod tainteviction;
+mod tally;
 mod templates;
 mod tokencleaner;
 mod tokens;
@@ -92,8 +93,8 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(cronjob::controller()),
         Box::new(autoscaler::Autoscaler::new(settings, env)),
         Box::new(disruption::Disruption::new(settings, env)),
-        Box::new(endpoints::controller()),
-        Box::new(endpointslice::controller()),
+        Box::new(endpoints::EndpointsController::default()),
+        Box::new(endpointslice::SliceController::default()),
         Box::new(mirror::controller()),
         Box::new(nodelifecycle::NodeLifecycle::new(settings.node_grace, settings.zone_failover, env.clone())),
         Box::new(tainteviction::TaintEviction::new(settings.zone_failover)),
@@ -186,6 +187,14 @@ fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
     let map = value.and_then(Value::as_object);
     let pairs = map.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
     pairs.collect()
+}
+
+/// What a merge patch must say to turn one set of labels into another; `None` if they are equal.
+fn label_changes<'a>(
+    old: &'a BTreeMap<String, String>,
+    new: &'a BTreeMap<String, String>,
+) -> Option<BTreeMap<&'a String, Option<&'a String>>> {
+    (old != new).then(|| old.keys().chain(new.keys()).map(|key| (key, new.get(key))).collect())
 }
 
 /// The condition that says why a pod is about to be deleted.

@@ -66,6 +66,8 @@ pub(crate) struct Pass {
     pub(crate) last_failure: Option<PodFailure>,
     /// The last pass of the key has failed, in any way.
     pub(crate) is_retry: bool,
+    /// The plan of the last pass was not carried out in full: it has failed, or a part was postponed.
+    pub(crate) is_unfinished: bool,
     pub(crate) grace: Grace,
 }
 
@@ -172,11 +174,12 @@ struct Memory {
     pending: Vec<Write>,
     unsettled: Vec<Unsettled>,
     failure: Option<PodFailure>,
+    is_unfinished: bool,
 }
 
 impl Memory {
     fn is_empty(&self) -> bool {
-        self.pending.is_empty() && self.unsettled.is_empty() && self.failure.is_none()
+        self.pending.is_empty() && self.unsettled.is_empty() && self.failure.is_none() && !self.is_unfinished
     }
 }
 
@@ -333,7 +336,8 @@ impl ControllerLoop {
         let (started, now) = (self.env.clock.now(), self.env.clock.wall());
         let is_retry = lock(&self.queue).failures(key) > 0;
         let last_failure = memory.failure.clone();
-        let pass = Pass { cache: Arc::clone(cache), now, last_failure, is_retry, grace: grace.clone() };
+        let is_unfinished = std::mem::replace(&mut memory.is_unfinished, true);
+        let pass = Pass { cache: Arc::clone(cache), now, last_failure, is_retry, is_unfinished, grace: grace.clone() };
         let mut planning = self.controller.pass(pass, key.clone());
         let at_once = (&mut planning).now_or_never();
         let cost = self.env.clock.now() - started;
@@ -415,7 +419,7 @@ impl ControllerLoop {
         report: &mut Report,
     ) -> Ended {
         let look_again = plan.look_again.map(|delay| delay.min(LOOK_AGAIN_MAX));
-        self.execute_paced(executor, key, plan, report).await;
+        let has_postponed = self.execute_paced(executor, key, plan, report).await;
         let (failure, ended) = match report.failure.take() {
             None => (None, Ended::Well { look_again }),
             Some(Failure::Moot(why)) => {
@@ -438,10 +442,12 @@ impl ControllerLoop {
             }
         }
         memory.failure = failure;
+        memory.is_unfinished = has_postponed || !matches!(ended, Ended::Well { .. });
         ended
     }
 
-    async fn execute_paced(&self, executor: &Executor, key: &ObjectKey, mut plan: Plan, report: &mut Report) {
+    /// Returns whether it has postponed a part of the plan.
+    async fn execute_paced(&self, executor: &Executor, key: &ObjectKey, mut plan: Plan, report: &mut Report) -> bool {
         let began = self.env.clock.now();
         let urgent = plan.urgent();
         let postpones = urgent < plan.actions.len() && lock(&self.pacing).postpones(key, urgent > 0, began);
@@ -457,6 +463,7 @@ impl ControllerLoop {
         if let Some(due) = due {
             lock(&self.queue).add_at(key.clone(), due);
         }
+        postpones
     }
 
     fn settle(&self, key: &ObjectKey, ended: Ended) {

@@ -177,7 +177,7 @@ impl Executor {
     }
 
     async fn patch_all(&self, patches: Vec<Patch>, pending: &mut Vec<Write>) -> Result<(), Failure> {
-        let one = |patch: Patch| async move { self.patch(&patch).await };
+        let one = |patch: Patch| self.patch(patch);
         let sent = futures::stream::iter(patches.into_iter().map(one)).buffer_unordered(PODS_IN_FLIGHT);
         let mut result = Ok(());
         for outcome in sent.collect::<Vec<_>>().await {
@@ -195,7 +195,7 @@ impl Executor {
             Action::Create(create) => self.create(create).await.enter(report).map(|_name| ()),
             Action::CreatePods { pods, announce } => self.create_pods(pods, &announce, report).await,
             Action::DeletePods { pods, announce } => self.delete_pods(pods, &announce, pending).await,
-            Action::Patch(patch) => self.patch(&patch).await.map(|made| pending.extend(made)),
+            Action::Patch(patch) => self.patch(patch).await.map(|made| pending.extend(made)),
             Action::Replace { target, subresource, body } => {
                 self.replace(&target, subresource, &body).await.map(|made| pending.extend(made))
             }
@@ -373,13 +373,13 @@ impl Executor {
         Event { about, warning: failure.is_some(), reason, action: reason, text }.record(&self.events);
     }
 
-    async fn patch(&self, patch: &Patch) -> Result<Option<Write>, Failure> {
+    async fn patch(&self, patch: Patch) -> Result<Option<Write>, Failure> {
         let content_type = match patch.kind {
             PatchKind::Merge => "application/merge-patch+json",
             PatchKind::Strategic => "application/strategic-merge-patch+json",
         };
         let path = managed(&object_path(&patch.target, patch.subresource));
-        let sent = self.send::<Answer>(Method::PATCH, &path, Some((content_type, &patch.body))).await;
+        let sent = self.send_bytes::<Answer>(Method::PATCH, &path, Some((content_type, patch.body.into_bytes()))).await;
         absent_is_fine(sent.map(|answer| written(&patch.target.resource, &answer)))
     }
 
@@ -442,12 +442,22 @@ impl Executor {
         path: &str,
         body: Option<(&str, &Value)>,
     ) -> Result<T, Failure> {
+        let bytes = body.map(|(_, body)| serde_json::to_vec(body)).transpose();
+        let bytes = bytes.map_err(|error| Failure::Refused(error.to_string()))?;
+        self.send_bytes(method, path, body.map(|(content_type, _)| content_type).zip(bytes)).await
+    }
+
+    async fn send_bytes<T: serde::de::DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, Vec<u8>)>,
+    ) -> Result<T, Failure> {
         let mut request = Request::builder().method(method).uri(path);
-        let mut bytes = Vec::new();
-        if let Some((content_type, body)) = body {
-            request = request.header(http::header::CONTENT_TYPE, content_type);
-            bytes = serde_json::to_vec(body).map_err(|error| Failure::Refused(error.to_string()))?;
+        if let Some((content_type, _)) = &body {
+            request = request.header(http::header::CONTENT_TYPE, *content_type);
         }
+        let bytes = body.map_or_default(|(_, bytes)| bytes);
         let request = request.body(bytes).map_err(|error| Failure::Refused(error.to_string()))?;
         self.answer(&self.client, request).await
     }

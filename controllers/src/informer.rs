@@ -22,6 +22,7 @@ use crate::objects::{
     Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret, reference,
 };
 
+mod fit;
 mod labels;
 mod links;
 mod store;
@@ -29,6 +30,7 @@ mod store;
 mod tests;
 mod watch;
 
+pub(crate) use fit::{Fit, Shelf, position_of};
 use labels::required_by_json;
 pub(crate) use labels::{required_by, required_by_map};
 pub(crate) use links::{Link, volume_named_by};

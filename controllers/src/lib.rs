@@ -25,7 +25,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `kind`, `metrics`, `pacing`, `queue`, `selection`
+//! 1. `body`, `kind`, `metrics`, `pacing`, `queue`, `selection`
 //! 2. `discovery`, `objects`, `plan`
 //! 3. `census`, `failures`, `informer`
 //! 4. `executor`, `settings`
@@ -33,6 +33,7 @@
 //! 6. `control_loop`
 //! 7. `builtin`
 
+mod body;
 mod builtin;
 mod census;
 mod control_loop;

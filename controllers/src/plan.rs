@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_reflector::events::{self, Severity};
 use serde_json::Value;
 
+use crate::body::Body;
 use crate::kind::ResourceType;
 
 /// One object, by its coordinates.
@@ -43,7 +44,7 @@ pub(crate) struct Patch {
     pub(crate) target: Target,
     pub(crate) subresource: Option<&'static str>,
     pub(crate) kind: PatchKind,
-    pub(crate) body: Value,
+    pub(crate) body: Body,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -193,16 +194,16 @@ impl Action {
         Self::WarnOnRefusal { action: Box::new(self), warning }
     }
 
-    pub(crate) fn merge(target: Target, body: Value) -> Self {
-        Self::Patch(Patch { target, subresource: None, kind: PatchKind::Merge, body })
+    pub(crate) fn merge(target: Target, body: impl Into<Body>) -> Self {
+        Self::Patch(Patch { target, subresource: None, kind: PatchKind::Merge, body: body.into() })
     }
 
-    pub(crate) fn strategic(target: Target, body: Value) -> Self {
-        Self::Patch(Patch { target, subresource: None, kind: PatchKind::Strategic, body })
+    pub(crate) fn strategic(target: Target, body: impl Into<Body>) -> Self {
+        Self::Patch(Patch { target, subresource: None, kind: PatchKind::Strategic, body: body.into() })
     }
 
-    pub(crate) fn merge_status(target: Target, body: Value) -> Self {
-        Self::Patch(Patch { target, subresource: Some("status"), kind: PatchKind::Merge, body })
+    pub(crate) fn merge_status(target: Target, body: impl Into<Body>) -> Self {
+        Self::Patch(Patch { target, subresource: Some("status"), kind: PatchKind::Merge, body: body.into() })
     }
 }
 

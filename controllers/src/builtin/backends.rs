@@ -23,10 +23,15 @@ pub(super) fn services_of(cache: &Cache, pod: &Pod) -> Vec<ObjectKey> {
     cache.services.selecting(pod, |service| matches(service, pod.labels()))
 }
 
-/// Most changes of a pod (container states, probes that repeat) do not concern its services.
+/// Most changes of a pod (container states, probes that repeat) do not concern its services, nor does a pod without an address.
 fn is_irrelevant(delta: &Delta<Pod>) -> bool {
+    if delta.states().all(|pod| pod.addresses().is_empty()) {
+        return true;
+    }
+
     let (Some(old), Some(new)) = (&delta.old, &delta.new) else { return false };
-    old.labels() == new.labels()
+    old.uid() == new.uid()
+        && old.labels() == new.labels()
         && old.spec == new.spec
         && old.is_ready() == new.is_ready()
         && old.is_finished() == new.is_finished()
@@ -44,7 +49,7 @@ pub(super) fn pods_of(cache: &Cache, service: &Service) -> Vec<Arc<Pod>> {
         .labelled(service.namespace(), &required_by_map(&service.spec.selector), |labels| matches(service, labels))
 }
 
-fn matches(service: &Service, labels: &BTreeMap<String, String>) -> bool {
+pub(super) fn matches(service: &Service, labels: &BTreeMap<String, String>) -> bool {
     let selector = &service.spec.selector;
     !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
 }

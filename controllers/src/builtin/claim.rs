@@ -6,6 +6,7 @@ use quorate_api::selector::LabelSelector;
 use serde_json::json;
 
 use super::controller_reference;
+use crate::body::Body;
 use crate::kind::Kind;
 use crate::objects::Projected;
 use crate::plan::{Action, Target};
@@ -19,10 +20,21 @@ pub(crate) struct Claim<K> {
 
 /// Sorts `objects` of the owner's namespace. An owner on its way out adopts and releases nothing.
 pub(crate) fn claim<O: Projected, K: Projected>(
+    owner: (Kind, &O),
+    selector: &LabelSelector,
+    kind: Kind,
+    objects: &[Arc<K>],
+) -> Claim<K> {
+    claim_with_finalizer(owner, selector, kind, objects, None)
+}
+
+/// An adopted object gets the finalizer in the same write as its owner.
+pub(crate) fn claim_with_finalizer<O: Projected, K: Projected>(
     (owner_kind, owner): (Kind, &O),
     selector: &LabelSelector,
     kind: Kind,
     objects: &[Arc<K>],
+    finalizer: Option<&str>,
 ) -> Claim<K> {
     let mut claim = Claim { owned: Vec::new(), actions: Vec::new() };
     let mut adoptions = Vec::new();
@@ -41,8 +53,11 @@ pub(crate) fn claim<O: Projected, K: Projected>(
             }
             None if matches && !owner.is_deleting() && !object.is_deleting() => {
                 let reference = controller_reference(owner_kind, owner);
-                let adopt = json!({"metadata": {"uid": object.uid(), "ownerReferences": [reference]}});
-                adoptions.push(Action::strategic(target(), adopt));
+                let metadata = Body::new()
+                    .with("uid", object.uid())
+                    .with("ownerReferences", [reference])
+                    .with_some("finalizers", finalizer.map(|name| [name]));
+                adoptions.push(Action::strategic(target(), Body::new().nest("metadata", &metadata)));
                 claim.owned.push(Arc::clone(object));
             }
             None => {}

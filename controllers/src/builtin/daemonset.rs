@@ -10,10 +10,10 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Env;
-use serde_json::{Value, json};
 
 use super::revisions::{self, Begun, HASH_LABEL};
 use super::{look_when_available, nodefit, reference};
+use crate::body::Body;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::failures::Failures;
 use crate::informer::{Cache, Change};
@@ -230,15 +230,15 @@ fn status(set: &DaemonSet, seats: &[Seat], hash: &str, now: Timestamp) -> Daemon
     status
 }
 
-fn patch(set: &DaemonSet, status: &DaemonSetStatus) -> Value {
-    json!({"metadata": {"uid": set.uid()}, "status": {
-        "currentNumberScheduled": status.current_number_scheduled,
-        "numberMisscheduled": status.number_misscheduled,
-        "desiredNumberScheduled": status.desired_number_scheduled,
-        "numberReady": status.number_ready,
-        "observedGeneration": status.observed_generation,
-        "updatedNumberScheduled": status.updated_number_scheduled,
-        "numberAvailable": status.number_available,
-        "numberUnavailable": status.number_unavailable,
-    }})
+fn patch(set: &DaemonSet, status: &DaemonSetStatus) -> Body {
+    let fields = Body::new()
+        .with("currentNumberScheduled", status.current_number_scheduled)
+        .with("numberMisscheduled", status.number_misscheduled)
+        .with("desiredNumberScheduled", status.desired_number_scheduled)
+        .with("numberReady", status.number_ready)
+        .with("observedGeneration", status.observed_generation)
+        .with("updatedNumberScheduled", status.updated_number_scheduled)
+        .with("numberAvailable", status.number_available)
+        .with("numberUnavailable", status.number_unavailable);
+    Body::at_uid(set.uid()).nest("status", &fields)
 }

@@ -11,10 +11,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use quorate_api::int_or_string::IntOrString;
 use quorate_api::name::ObjectKey;
 use quorate_env::Env;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::scale::Reader;
+use super::tally::{Classes, Tallies};
 use super::{reference, seconds};
+use crate::body::Body;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change, Delta, required_by};
 use crate::kind::Kind;
@@ -36,13 +38,28 @@ const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 #[derive(Clone, Debug)]
 struct Observed {
     budget: Arc<PodDisruptionBudget>,
-    pods: Vec<Arc<Pod>>,
+    pods: Pods,
     /// Pods that the managers of these pods want, summed; or why that cannot be told.
     expected: Result<i32, String>,
 }
 
+/// What a budget's status needs of its pods.
+#[derive(Clone, Debug)]
+struct Pods {
+    count: usize,
+    healthy: usize,
+    /// At least one of each manager.
+    samples: Vec<Arc<Pod>>,
+    /// Those that the status names as disrupted, and that are not terminating.
+    evicted: BTreeMap<String, Arc<Pod>>,
+}
+
+/// The uid of a pod's manager, and whether the pod is healthy.
+type Class = (Option<String>, bool);
+
 pub(crate) struct Disruption {
     scales: Reader,
+    tallies: Tallies<Class>,
 }
 
 impl Controller for Disruption {
@@ -63,17 +80,24 @@ impl Controller for Disruption {
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
-        wakes(cache, change)
+        let budgets = wakes(cache, change);
+        if let Change::Pod(delta) = change {
+            for budget in &budgets {
+                self.tallies.note(budget, delta);
+            }
+        }
+        budgets
     }
 
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
         Box::pin(async move {
-            let Some(budget) = pass.cache.budgets.get(&key) else { return Ok(Plan::nothing()) };
-            let selector = &budget.spec.selector;
-            let pods =
-                pass.cache.pods.labelled(budget.namespace(), &required_by(selector), |labels| selector.matches(labels));
+            let Some(budget) = pass.cache.budgets.get(&key) else {
+                self.tallies.forget(&key);
+                return Ok(Plan::nothing());
+            };
+            let pods = Pods::of(&budget, &pass.cache, &self.tallies);
 
-            let counted = if needs_sizes(&budget) { &pods[..] } else { &[] };
+            let counted = if needs_sizes(&budget) { &pods.samples[..] } else { &[] };
             let is_polled = counted.iter().filter_map(|pod| pod.controller()).any(is_custom);
             let expected = self.expected(&pass.cache, counted).await;
 
@@ -88,7 +112,7 @@ impl Controller for Disruption {
 
 impl Disruption {
     pub(crate) fn new(settings: &Settings, env: &Env) -> Self {
-        Self { scales: Reader::new((settings.client_for)(ACCOUNT), env.clock.clone()) }
+        Self { scales: Reader::new((settings.client_for)(ACCOUNT), env.clock.clone()), tallies: Tallies::default() }
     }
 
     /// Each manager counts once, by the size it is asked for; pods without one do not count.
@@ -115,6 +139,39 @@ impl Disruption {
 
         Ok((scale.uid == uid).then(|| (uid, i32::try_from(scale.wanted).unwrap_or(i32::MAX))))
     }
+}
+
+impl Pods {
+    fn of(budget: &Arc<PodDisruptionBudget>, cache: &Cache, tallies: &Tallies<Class>) -> Self {
+        let selector = &budget.spec.selector;
+        let all = || cache.pods.labelled(budget.namespace(), &required_by(selector), |labels| selector.matches(labels));
+
+        let own = Arc::clone(budget);
+        let classify = move |pod: &Pod| {
+            let class = || (pod.controller().map(|owner| owner.uid.clone()), is_healthy(pod));
+            own.spec.selector.matches(pod.labels()).then(class)
+        };
+
+        let version = format!("{}/{}", budget.uid(), budget.generation());
+        tallies.read((&budget.key(), &version), all, classify, |classes| Self::sum_up(budget, classes))
+    }
+
+    fn sum_up(budget: &PodDisruptionBudget, classes: &Classes<Class>) -> Self {
+        let evicted = budget.status.disrupted_pods.keys().filter_map(|name| {
+            let pod = classes.values().find_map(|pods| pods.get(name)).filter(|pod| !pod.is_deleting())?;
+            Some((name.clone(), Arc::clone(pod)))
+        });
+        Self {
+            count: classes.values().map(BTreeMap::len).sum(),
+            healthy: classes.iter().filter(|((_, is_healthy), _)| *is_healthy).map(|(_, pods)| pods.len()).sum(),
+            samples: classes.values().filter_map(|pods| pods.values().next_back()).cloned().collect(),
+            evicted: evicted.collect(),
+        }
+    }
+}
+
+fn is_healthy(pod: &Pod) -> bool {
+    pod.is_ready() && !pod.is_deleting()
 }
 
 /// By its group, since operators have kinds such as `StatefulSet` too.
@@ -216,7 +273,7 @@ fn counts(observed: &Observed) -> Result<(i32, i32), String> {
         return Ok((expected, (expected - scaled(unavailable, expected)?).max(0)));
     }
     match &spec.min_available {
-        Some(IntOrString::Int(least)) => Ok((i32::try_from(observed.pods.len()).unwrap_or(i32::MAX), *least)),
+        Some(IntOrString::Int(least)) => Ok((i32::try_from(observed.pods.count).unwrap_or(i32::MAX), *least)),
         Some(share @ IntOrString::String(_)) => {
             let expected = observed.expected.clone()?;
             Ok((expected, scaled(share, expected)?))
@@ -230,9 +287,7 @@ fn counts(observed: &Observed) -> Result<(i32, i32), String> {
 fn still_disrupted(observed: &Observed, now: Timestamp, plan: &mut Plan) -> BTreeMap<String, Time> {
     let mut kept = BTreeMap::new();
     for (name, since) in &observed.budget.status.disrupted_pods {
-        let Some(pod) = observed.pods.iter().find(|pod| pod.name() == name).filter(|pod| !pod.is_deleting()) else {
-            continue;
-        };
+        let Some(pod) = observed.pods.evicted.get(name) else { continue };
         let until = since.0.saturating_add(EVICTION_TIMEOUT).unwrap_or(Timestamp::MAX);
         if until <= now {
             plan.actions.push(Action::Event(Event {
@@ -268,8 +323,8 @@ fn status(observed: &Observed, disrupted: BTreeMap<String, Time>, now: Timestamp
             };
         }
     };
-    let healthy = |pod: &&Arc<Pod>| pod.is_ready() && !pod.is_deleting() && !disrupted.contains_key(pod.name());
-    let current = i32::try_from(observed.pods.iter().filter(healthy).count()).unwrap_or(i32::MAX);
+    let going = observed.pods.evicted.iter().filter(|(name, pod)| disrupted.contains_key(*name) && is_healthy(pod));
+    let current = i32::try_from(observed.pods.healthy - going.count()).unwrap_or(i32::MAX);
     let allowed = if expected > 0 { (current - desired).max(0) } else { 0 };
     let state = if allowed > 0 {
         ("True", "SufficientPods", String::new())
@@ -301,10 +356,10 @@ fn conditions(budget: &PodDisruptionBudget, state: (&str, &str, String), now: Ti
 }
 
 /// The version guards against an eviction granted meanwhile: its debit must not be written over.
-fn patch(budget: &PodDisruptionBudget, status: &BudgetStatus) -> Value {
-    let mut disrupted: Map<String, Value> =
-        budget.status.disrupted_pods.keys().map(|name| (name.clone(), Value::Null)).collect();
-    disrupted.extend(status.disrupted_pods.iter().map(|(name, time)| (name.clone(), seconds(time.0))));
+fn patch(budget: &PodDisruptionBudget, status: &BudgetStatus) -> Body {
+    let names = budget.status.disrupted_pods.keys().chain(status.disrupted_pods.keys());
+    let disrupted: BTreeMap<_, _> =
+        names.map(|name| (name, status.disrupted_pods.get(name).map(|time| seconds(time.0)))).collect();
     let generation = budget.generation();
     let conditions: Vec<Value> = status
         .conditions
@@ -315,16 +370,14 @@ fn patch(budget: &PodDisruptionBudget, status: &BudgetStatus) -> Value {
             json
         })
         .collect();
-    json!({
-        "metadata": {"resourceVersion": budget.resource_version()},
-        "status": {
-            "observedGeneration": status.observed_generation,
-            "disruptedPods": disrupted,
-            "disruptionsAllowed": status.disruptions_allowed,
-            "currentHealthy": status.current_healthy,
-            "desiredHealthy": status.desired_healthy,
-            "expectedPods": status.expected_pods,
-            "conditions": conditions,
-        },
-    })
+
+    let fields = Body::new()
+        .with("observedGeneration", status.observed_generation)
+        .with("disruptedPods", disrupted)
+        .with("disruptionsAllowed", status.disruptions_allowed)
+        .with("currentHealthy", status.current_healthy)
+        .with("desiredHealthy", status.desired_healthy)
+        .with("expectedPods", status.expected_pods)
+        .with("conditions", conditions);
+    Body::at_version(budget.resource_version()).nest("status", &fields)
 }

@@ -3,14 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::backends::{HEADLESS_LABEL, family_of, hostname, pods_of, ports, services_of_pod, target_ref};
-use super::seconds;
+use super::backends::{HEADLESS_LABEL, family_of, hostname, matches, pods_of, ports, services_of_pod, target_ref};
 use super::slices::LAST_CHANGE;
-use crate::control_loop::{Pass, Pure};
+use super::tally::{Classes, Tallies};
+use super::{label_changes, seconds};
+use crate::body::Body;
+use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
 use crate::objects::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Projected, Service};
@@ -29,6 +33,7 @@ const MANAGER: &str = "endpoint-controller";
 struct Observed {
     service: Option<Arc<Service>>,
     endpoints: Option<Arc<Endpoints>>,
+    /// In the order in which they get room.
     pods: Vec<Arc<Pod>>,
 }
 
@@ -39,15 +44,67 @@ struct Backend<'a> {
     is_ready: bool,
 }
 
-pub(crate) fn controller() -> Pure {
-    Pure {
-        name: "endpoint",
-        kind: Kind::Service,
-        account: "endpoint-controller",
-        component: "endpoint-controller",
-        wakes,
-        plan: |pass, key| plan(&observe(pass, key), pass.now),
+/// Its tallies sort the backends by whether they are ready.
+#[derive(Default)]
+pub(crate) struct EndpointsController(Tallies<bool>);
+
+impl Controller for EndpointsController {
+    fn name(&self) -> &'static str {
+        "endpoint"
     }
+
+    fn account(&self) -> &'static str {
+        MANAGER
+    }
+
+    fn subject(&self, cache: &Cache, key: &ObjectKey) -> Option<ObjectReference> {
+        cache.reference(Kind::Service, key)
+    }
+
+    fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+        let services = wakes(cache, change);
+        if let Change::Pod(delta) = change {
+            for service in &services {
+                self.0.note(service, delta);
+            }
+        }
+        services
+    }
+
+    fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
+        Box::pin(async move { Ok(plan(&self.observe(&pass.cache, &key), pass.now)) })
+    }
+}
+
+impl EndpointsController {
+    fn observe(&self, cache: &Cache, key: &ObjectKey) -> Observed {
+        let endpoints = cache.endpoints.get(key);
+        let Some(service) = cache.services.get(key) else {
+            self.0.forget(key);
+            return Observed { service: None, endpoints, pods: Vec::new() };
+        };
+
+        let own = Arc::clone(&service);
+        let is_ready = move |pod: &Pod| Some(backend(&own, pod).filter(|_| matches(&own, pod.labels()))?.is_ready);
+        let chosen = |classes: &Classes<bool>| candidates(classes, endpoints.as_deref());
+        let pods = self.0.read((key, service.resource_version()), || pods_of(cache, &service), is_ready, chosen);
+        Observed { service: Some(service), endpoints, pods }
+    }
+}
+
+/// The pods that may be listed, and one more if there are too many. Ready ones come first, as upstream. Of those, the listed
+/// ones stay, or every further pod would rewrite the object.
+fn candidates(classes: &Classes<bool>, current: Option<&Endpoints>) -> Vec<Arc<Pod>> {
+    let subsets = current.into_iter().flat_map(|current| &current.subsets);
+    let addresses = subsets.flat_map(|own| own.addresses.iter().chain(&own.not_ready_addresses));
+    let listed: BTreeSet<&String> =
+        addresses.filter_map(|address| address.target_ref.as_ref()?.name.as_ref()).collect();
+
+    let ranked = classes.values().rev().flat_map(|pods| {
+        let others = pods.iter().filter(|(name, _)| !listed.contains(name)).map(|(_, pod)| pod);
+        listed.iter().filter_map(|name| pods.get(*name)).chain(others)
+    });
+    ranked.take(MAX_ADDRESSES + 1).cloned().collect()
 }
 
 fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
@@ -66,40 +123,33 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
     }
 }
 
-fn observe(pass: &Pass, key: &ObjectKey) -> Observed {
-    let service = pass.cache.services.get(key);
-    let pods = match &service {
-        Some(service) => pods_of(&pass.cache, service),
-        None => Vec::new(),
-    };
-    Observed { service, endpoints: pass.cache.endpoints.get(key), pods }
-}
-
 fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let Some(service) = &observed.service else { return leftover(observed) };
     if service.spec.kind == "ExternalName" || service.spec.selector.is_empty() || service.is_deleting() {
         return Plan::nothing();
     }
-    let (backends, complete) = within_capacity(backends(service, &observed.pods), observed.endpoints.as_deref());
+
+    let mut backends = backends(service, &observed.pods);
+    let truncated = (backends.len() > MAX_ADDRESSES).then_some("truncated");
+    backends.truncate(MAX_ADDRESSES);
     let subsets = subsets(service, &backends);
     let labels = labels(service);
-    let Some(current) = &observed.endpoints else { return Plan::of(vec![create(service, &subsets, &labels, now)]) };
-    let mut body = json!({});
-    if current.subsets != subsets {
-        body["subsets"] = json!(subsets);
-        body["metadata"]["annotations"][LAST_CHANGE] = seconds(now);
-        body["metadata"]["annotations"][OVER_CAPACITY] = if complete { Value::Null } else { json!("truncated") };
-    }
-    if current.labels() != &labels {
-        let mut changed: BTreeMap<String, Value> =
-            current.labels().keys().map(|key| (key.clone(), Value::Null)).collect();
-        changed.extend(labels.iter().map(|(key, value)| (key.clone(), json!(value))));
-        body["metadata"]["labels"] = json!(changed);
-    }
-    if body == json!({}) {
+    let Some(current) = &observed.endpoints else {
+        return Plan::of(vec![create(service, &subsets, &labels, truncated, now)]);
+    };
+
+    let labels = label_changes(current.labels(), &labels);
+    let has_other_subsets = current.subsets != subsets;
+    let is_marked_wrongly = current.annotations().get(OVER_CAPACITY).map(String::as_str) != truncated;
+    if labels.is_none() && !has_other_subsets && !is_marked_wrongly {
         return Plan::nothing();
     }
-    body["metadata"]["uid"] = json!(current.uid());
+
+    let annotations =
+        Body::new().with(OVER_CAPACITY, truncated).with_some(LAST_CHANGE, has_other_subsets.then(|| seconds(now)));
+    let metadata = Body::new().with("uid", current.uid()).with_some("labels", labels).nest("annotations", &annotations);
+    let body = Body::new().nest("metadata", &metadata).with_some("subsets", has_other_subsets.then_some(&subsets));
+
     let target = Target::namespaced(Kind::Endpoints.resource(), service.namespace(), service.name());
     let mut plan = Plan::nothing();
     plan.report(Action::merge(target, body), is_awaited(&current.subsets, &subsets));
@@ -138,8 +188,14 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-fn create(service: &Service, subsets: &[EndpointSubset], labels: &BTreeMap<String, String>, now: Timestamp) -> Action {
-    let body = json!({
+fn create(
+    service: &Service,
+    subsets: &[EndpointSubset],
+    labels: &BTreeMap<String, String>,
+    truncated: Option<&str>,
+    now: Timestamp,
+) -> Action {
+    let mut body = json!({
         "apiVersion": "v1",
         "kind": "Endpoints",
         "metadata": {
@@ -150,35 +206,31 @@ fn create(service: &Service, subsets: &[EndpointSubset], labels: &BTreeMap<Strin
         },
         "subsets": subsets,
     });
+    if let Some(mark) = truncated {
+        body["metadata"]["annotations"][OVER_CAPACITY] = json!(mark);
+    }
     let namespace = Some(service.namespace().to_owned());
     Action::Create(Create { resource: Kind::Endpoints.resource(), namespace, body })
 }
 
 fn backends<'a>(service: &Service, pods: &'a [Arc<Pod>]) -> Vec<Backend<'a>> {
-    let family = service.spec.ip_families.first().map_or("IPv4", String::as_str);
-    let tolerated = service.spec.publish_not_ready_addresses;
-
-    let serving = pods.iter().filter(|pod| !pod.is_finished() && (tolerated || !pod.is_deleting()));
-    let backend = |pod: &'a Arc<Pod>| {
-        let ip = pod.addresses().into_iter().find(|ip| family_of(ip) == family)?;
-        Some(Backend { pod, ip, is_ready: tolerated || pod.is_ready() })
-    };
-    serving.filter_map(backend).collect()
+    pods.iter().filter_map(|pod| backend(service, pod)).collect()
 }
 
-/// Ready ones come first, as upstream. Of those, the listed ones stay, or every further pod would rewrite the object. The flag
-/// says whether all found room.
-fn within_capacity<'a>(mut backends: Vec<Backend<'a>>, current: Option<&Endpoints>) -> (Vec<Backend<'a>>, bool) {
-    if backends.len() <= MAX_ADDRESSES {
-        return (backends, true);
+fn backend<'a>(service: &Service, pod: &'a Pod) -> Option<Backend<'a>> {
+    let family = service.spec.ip_families.first().map_or("IPv4", String::as_str);
+    let tolerated = service.spec.publish_not_ready_addresses;
+    let lacks_ports = || ports(service, pod).is_empty() && !is_headless_without_ports(service);
+    if pod.is_finished() || (pod.is_deleting() && !tolerated) || lacks_ports() {
+        return None;
     }
 
-    let subsets = current.into_iter().flat_map(|current| &current.subsets);
-    let addresses = subsets.flat_map(|own| own.addresses.iter().chain(&own.not_ready_addresses));
-    let listed: BTreeSet<&str> = addresses.map(|address| address.ip.as_str()).collect();
-    backends.sort_by_cached_key(|backend| (!backend.is_ready, !listed.contains(backend.ip)));
-    backends.truncate(MAX_ADDRESSES);
-    (backends, false)
+    let ip = pod.addresses().into_iter().find(|ip| family_of(ip) == family)?;
+    Some(Backend { pod, ip, is_ready: tolerated || pod.is_ready() })
+}
+
+fn is_headless_without_ports(service: &Service) -> bool {
+    service.spec.ports.is_empty() && service.is_headless()
 }
 
 /// Addresses with the same ports form a subset.
@@ -186,9 +238,11 @@ fn subsets(service: &Service, backends: &[Backend<'_>]) -> Vec<EndpointSubset> {
     let mut by_port: BTreeMap<Option<EndpointPort>, BTreeSet<(bool, EndpointAddress)>> = BTreeMap::new();
     for &Backend { pod, ip, is_ready } in backends {
         let own = ports(service, pod);
-        let headless_without_ports = service.spec.ports.is_empty() && service.is_headless();
-        let keys: Vec<Option<EndpointPort>> =
-            if headless_without_ports { vec![None] } else { own.into_iter().map(|port| Some(unnamed(port))).collect() };
+        let keys: Vec<Option<EndpointPort>> = if is_headless_without_ports(service) {
+            vec![None]
+        } else {
+            own.into_iter().map(|port| Some(unnamed(port))).collect()
+        };
         for port in keys {
             by_port.entry(port).or_default().insert((!is_ready, address_of(service, pod, ip.to_owned())));
         }

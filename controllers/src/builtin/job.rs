@@ -14,20 +14,20 @@ use quorate_api::condition;
 use quorate_api::name::ObjectKey;
 use quorate_env::Env;
 use quorate_reflector::client::Client;
-use serde_json::json;
 
 use self::backoff::Failures;
 use self::outcome::Outcome;
 use self::tally::Tally;
-use super::claim::claim;
+use super::claim::claim_with_finalizer;
 use super::{look_again_at, owners_of, reference, selector_of};
 use super::{target, whole_second};
+use crate::body::Body;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
 use crate::objects::batch::{Job, JobStatus};
 use crate::objects::{Pod, Projected};
-use crate::plan::{Action, Announce, Delete, Event, Patch, PatchKind, Plan, Words};
+use crate::plan::{Action, Announce, Delete, Event, Plan, Words};
 use crate::settings::Settings;
 
 mod backoff;
@@ -118,29 +118,20 @@ impl JobController {
         let Some(job) = job else { return Plan::nothing() };
         let mut candidates = pass.cache.pods.controlled_by(job.namespace(), job.uid());
         candidates.extend(pass.cache.pods.controlled_by(job.namespace(), ""));
-        let claim = claim((Kind::Job, &*job), &selector_of(&job.spec.selector), Kind::Pod, &candidates);
+        let selector = selector_of(&job.spec.selector);
+        let claim = claim_with_finalizer((Kind::Job, &*job), &selector, Kind::Pod, &candidates, Some(pods::FINALIZER));
         let failures = Failures::updated(earlier, &job, &claim.owned);
         let retry_at = failures.retry_at();
         if retry_at.is_some() {
             remembered.insert(key, failures);
         }
         if !claim.actions.is_empty() {
-            return Plan::of(claim.actions.into_iter().map(track_adopted).collect());
+            return Plan::of(claim.actions);
         }
         let skipped = job.status.start_time.as_ref().map_or(0, |started| pass.grace.skipped_seconds(started.0));
         let refused = pass.last_failure.is_some();
         plan(&Observed { job: &job, pods: &claim.owned, retry_at, skipped, refused }, pass.now)
     }
-}
-
-/// An adopted pod gets the finalizer in the same write as its owner.
-fn track_adopted(mut action: Action) -> Action {
-    if let Action::Patch(patch) = &mut action
-        && patch.body["metadata"]["ownerReferences"][0]["controller"] == true
-    {
-        patch.body["metadata"]["finalizers"] = json!([pods::FINALIZER]);
-    }
-    action
 }
 
 struct Observed<'a> {
@@ -281,18 +272,21 @@ fn set_condition(status: &mut JobStatus, kind: &str, holds: bool, (reason, messa
 /// The write fails if the Job has changed since it was observed: the counters are derived from their old values.
 fn write_status(job: &Job, status: &JobStatus) -> Option<Action> {
     (*status != job.status).then(|| {
-        let body = json!({"metadata": {"resourceVersion": job.resource_version()}, "status": status});
+        let body = Body::at_version(job.resource_version()).with("status", status);
         Action::merge_status(target(Kind::Job, job), body)
     })
 }
 
 fn untrack(finished: &[Arc<Pod>]) -> impl Iterator<Item = Action> {
-    finished.iter().filter(|pod| pods::is_tracked(pod)).map(|pod| Action::Patch(finalizer_removal(pod)))
+    finished.iter().filter(|pod| pods::is_tracked(pod)).map(|pod| finalizer_removal(pod, None))
 }
 
-fn finalizer_removal(pod: &Pod) -> Patch {
-    let body = json!({"metadata": {"uid": pod.uid(), "$deleteFromPrimitiveList/finalizers": [pods::FINALIZER]}});
-    Patch { target: target(Kind::Pod, pod), subresource: None, kind: PatchKind::Strategic, body }
+fn finalizer_removal(pod: &Pod, resource_version: Option<&str>) -> Action {
+    let metadata = Body::new()
+        .with("uid", pod.uid())
+        .with_some("resourceVersion", resource_version)
+        .with("$deleteFromPrimitiveList/finalizers", [pods::FINALIZER]);
+    Action::strategic(target(Kind::Pod, pod), Body::new().nest("metadata", &metadata))
 }
 
 fn delete(job: &Job, surplus: &[Arc<Pod>]) -> Option<Action> {

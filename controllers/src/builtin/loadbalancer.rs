@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::reference;
 use super::slices::SERVICE_LABEL;
+use crate::body::Body;
 use crate::control_loop::Pure;
 use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
@@ -231,7 +232,7 @@ fn patch(service: &Service, status: Value) -> Action {
         target: Target::namespaced(Kind::Service.resource(), service.namespace(), service.name()),
         subresource: Some("status"),
         kind: PatchKind::Strategic,
-        body: json!({"metadata": {"resourceVersion": service.resource_version()}, "status": status}),
+        body: Body::at_version(service.resource_version()).with("status", status),
     })
 }
 

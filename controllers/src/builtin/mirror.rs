@@ -12,7 +12,7 @@ use crate::control_loop::{Pass, Pure};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
 use crate::objects::{
-    Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, Endpoints, Projected, Service,
+    Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, Endpoints, Hinted, Projected, Service,
 };
 use crate::plan::Plan;
 
@@ -84,7 +84,7 @@ fn wants_mirror(endpoints: &Endpoints) -> bool {
 }
 
 fn groups(endpoints: &Endpoints) -> Vec<Group> {
-    let mut groups: BTreeMap<(String, Vec<EndpointPort>), Vec<Endpoint>> = BTreeMap::new();
+    let mut groups: BTreeMap<(String, Vec<EndpointPort>), Vec<Hinted>> = BTreeMap::new();
     for subset in &endpoints.subsets {
         let mut ports: Vec<EndpointPort> = subset.ports.iter().map(named).collect();
         ports.sort();
@@ -92,7 +92,7 @@ fn groups(endpoints: &Endpoints) -> Vec<Group> {
         let not_ready = subset.not_ready_addresses.iter().take(MAX_ADDRESSES).map(|address| (address, false));
         for (address, ready) in ready.chain(not_ready) {
             let key = (family_of(&address.ip).to_owned(), ports.clone());
-            groups.entry(key).or_default().push(endpoint(address, ready));
+            groups.entry(key).or_default().push(Hinted { endpoint: endpoint(address, ready), hints: None });
         }
     }
     let group = |((address_type, ports), endpoints)| Group { address_type, ports, endpoints };

@@ -190,7 +190,7 @@ fn plan(pod: &Pod, node_missing_for: Option<Duration>, now: Timestamp) -> Plan {
 fn fail(pod: &Pod, conditions: Value) -> Option<Action> {
     let body = json!({"metadata": {"uid": pod.uid()}, "status": {"phase": "Failed", "conditions": conditions}});
     let target = Target::namespaced(Kind::Pod.resource(), pod.namespace(), pod.name());
-    let patch = Patch { target, subresource: Some("status"), kind: PatchKind::Strategic, body };
+    let patch = Patch { target, subresource: Some("status"), kind: PatchKind::Strategic, body: body.into() };
     (!pod.is_finished()).then_some(Action::Patch(patch))
 }
 
@@ -294,6 +294,7 @@ mod tests {
             now: start.saturating_add(after).unwrap(),
             last_failure: None,
             is_retry: false,
+            is_unfinished: false,
             grace: crate::grace::Grace::default(),
         };
         assert_eq!(collector.count(&pass(Duration::ZERO)).actions.len(), 1);

@@ -121,6 +121,7 @@ mod tests {
             now: jiff::Timestamp::UNIX_EPOCH,
             last_failure: None,
             is_retry: false,
+            is_unfinished: false,
             grace: crate::grace::Grace::default(),
         };
         let actions =

@@ -26,6 +26,7 @@ use crate::objects::{Pod, Projected, ResourceQuota};
 use crate::plan::Plan;
 use crate::settings::Settings;
 use backlog::{Backlog, Kinds};
+use cached::{Census, Unknown};
 use count::Counter;
 use watches::Wanted;
 
@@ -37,6 +38,7 @@ const RECOUNT_UNKNOWN: Duration = Duration::from_secs(10);
 
 struct Quotas {
     counter: Counter,
+    census: Census,
     wanted: watch::Sender<Wanted>,
     backlogs: Backlogs,
     clock: Clock,
@@ -68,7 +70,8 @@ pub(crate) fn control_loop(settings: &Settings, env: &Env, scope: &Scope) -> Arc
     let (client, (wanted, told)) = ((settings.client_for)(ACCOUNT), watch::channel(Wanted::new()));
     let counter = Counter::new(client.clone(), env.clock.clone());
     let backlogs = Backlogs::default();
-    let quotas = Quotas { counter, wanted, backlogs: backlogs.clone(), clock: env.clock.clone() };
+    let quotas =
+        Quotas { counter, census: Census::default(), wanted, backlogs: backlogs.clone(), clock: env.clock.clone() };
     let control_loop = Arc::new(ControllerLoop::new(Box::new(quotas), settings, env, scope));
     let watches =
         watches::Watches { client, wanted: told, backlogs, control_loop: Arc::clone(&control_loop), env: env.clone() };
@@ -116,6 +119,10 @@ impl Controller for Quotas {
     }
 
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+        if let Change::Pod(delta) = change {
+            self.census.note(cache, delta);
+        }
+
         let only = |kind: Kind| Kinds::one(kind.resource());
         let (key, changed) = match change {
             Change::ResourceQuota(delta) if is_touched(delta, has_other_terms) => (&delta.key, Kinds::All),
@@ -137,16 +144,25 @@ impl Controller for Quotas {
             let namespace = key.name.as_str();
             if !has_quotas(&pass.cache, namespace) {
                 self.backlogs.remove(namespace);
+                self.census.forget(namespace);
                 self.wanted.send_if_modified(|wanted| watches::want(wanted, namespace, BTreeSet::new()));
                 return Ok(Plan::nothing());
             }
 
-            let terminating = pass.cache.pods.select(namespace, |pod| pod.is_deleting() && !pod.is_finished());
-            let seconds = terminating.iter().filter_map(|pod| overdue_at(pod));
-            let (overdue, coming): (Vec<_>, Vec<_>) = seconds.partition(|second| *second <= pass.now.as_second());
+            let snapshot = self.census.read(&pass.cache, namespace);
+            let running = snapshot.pods.iter().filter(|(pod, _)| !pod.is_finished());
+            let seconds = running.filter_map(|(pod, number)| Some((overdue_at(pod)?, *number)));
+            let (overdue, coming): (Vec<_>, Vec<_>) = seconds.partition(|(second, _)| *second <= pass.now.as_second());
+            let overdue = overdue.iter().map(|(_, number)| number).sum();
 
-            let news = self.backlogs.with(namespace, |backlog| backlog.begin(pass.is_retry, overdue.len()));
-            let from_cache = cached::plan(&pass.cache, namespace, pass.now);
+            let news = self.backlogs.with(namespace, |backlog| backlog.begin(pass.is_retry, overdue));
+            let from_cache = match cached::plan(&snapshot, pass.now) {
+                // Asked after the quotas were read, so that no claim was debited under a class that this does not see.
+                Ok((_, given_back)) if self.counter.is_shared_with_claims(&given_back).await? => {
+                    Err(Unknown::NotCached)
+                }
+                planned => planned.map(|(plan, _)| plan),
+            };
             let unknown = from_cache.as_ref().err().copied();
             let to_list = self.backlogs.with(namespace, |own| own.take(unknown, news, self.clock.now()));
             let mut plan = match to_list {
@@ -156,7 +172,7 @@ impl Controller for Quotas {
 
             let now = self.clock.now();
             plan.look_again_in(self.backlogs.with(namespace, |own| own.next(now)).saturating_duration_since(now));
-            if let Some(second) = coming.into_iter().min() {
+            if let Some((second, _)) = coming.into_iter().min() {
                 super::look_again_at(&mut plan, second, pass.now);
             }
             Ok(plan)

@@ -101,7 +101,12 @@ fn report(cidr: &ServiceCidr, [status, reason, message]: [&str; 3], now: Timesta
     }
     let ready = Condition::new("Ready", (status, reason, message), now).to_json();
     let body = json!({"metadata": {"uid": cidr.uid()}, "status": {"conditions": [ready]}});
-    Some(Action::Patch(Patch { target: target(cidr), subresource: Some("status"), kind: PatchKind::Strategic, body }))
+    Some(Action::Patch(Patch {
+        target: target(cidr),
+        subresource: Some("status"),
+        kind: PatchKind::Strategic,
+        body: body.into(),
+    }))
 }
 
 #[cfg(test)]
@@ -121,7 +126,7 @@ mod tests {
     fn patch(cache: &Cache, cidr: &ServiceCidr) -> Value {
         let planned = plan(cache, cidr, LATER.parse().unwrap());
         let [Action::Patch(patch)] = &planned.actions[..] else { panic!("{planned:?}") };
-        patch.body.clone()
+        (*patch.body).clone()
     }
 
     #[test]

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use quorate_api::name::ObjectKey;
 use serde_json::{Value, json};
 
-use crate::builtin::seconds;
+use crate::body::Body;
+use crate::builtin::{label_changes, seconds};
 use crate::informer::{Cache, Delta, Link};
 use crate::kind::Kind;
-use crate::objects::{Endpoint, EndpointPort, EndpointSlice, Projected};
+use crate::objects::{Endpoint, EndpointPort, EndpointSlice, Hinted, Projected};
 use crate::plan::{Action, Create, Delete, Target};
 
 /// Endpoints of one slice at most.
-const MAX_ENDPOINTS: usize = 100;
+pub(crate) const MAX_ENDPOINTS: usize = 100;
 pub(crate) const SERVICE_LABEL: &str = EndpointSlice::SERVICE_LABEL;
 const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 pub(crate) const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
@@ -33,7 +34,7 @@ pub(crate) struct SliceOwner {
 pub(crate) struct Group {
     pub(crate) address_type: String,
     pub(crate) ports: Vec<EndpointPort>,
-    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Vec<Hinted>,
 }
 
 /// The service that a slice of this manager belongs to.
@@ -87,7 +88,7 @@ pub(crate) fn reconcile(
             kept.insert(slice.name().to_owned());
             actions.extend(update(owner, slice, &group.ports, &endpoints, now));
         }
-        let missing: Vec<&[Endpoint]> =
+        let missing: Vec<&[Hinted]> =
             if rest.is_empty() && !used { vec![&[]] } else { rest.chunks(MAX_ENDPOINTS).collect() };
         lacking.extend(missing.into_iter().map(|own| (group.address_type.clone(), group.ports.clone(), own.to_vec())));
     }
@@ -110,17 +111,17 @@ fn sorted(mut ports: Vec<EndpointPort>) -> Vec<EndpointPort> {
 }
 
 /// The new content of each slice, and the endpoints for which there is no room.
-fn fill(slices: &[&Arc<EndpointSlice>], endpoints: Vec<Endpoint>) -> (Vec<Vec<Endpoint>>, Vec<Endpoint>) {
-    let mut wanted: BTreeMap<_, Endpoint> = endpoints.into_iter().map(|own| (identity(&own), own)).collect();
-    let mut filled: Vec<Vec<Endpoint>> = slices
+fn fill(slices: &[&Arc<EndpointSlice>], endpoints: Vec<Hinted>) -> (Vec<Vec<Hinted>>, Vec<Hinted>) {
+    let mut wanted: BTreeMap<_, Hinted> = endpoints.into_iter().map(|own| (identity(&own.endpoint), own)).collect();
+    let mut filled: Vec<Vec<Hinted>> = slices
         .iter()
         .map(|slice| {
             let stay = slice.endpoints().filter_map(|own| wanted.remove(&identity(own)));
             stay.take(MAX_ENDPOINTS).collect()
         })
         .collect();
-    let mut rest: Vec<Endpoint> = wanted.into_values().collect();
-    let mut by_room: Vec<&mut Vec<Endpoint>> = filled.iter_mut().collect();
+    let mut rest: Vec<Hinted> = wanted.into_values().collect();
+    let mut by_room: Vec<&mut Vec<Hinted>> = filled.iter_mut().collect();
     by_room.sort_by_key(|content| std::cmp::Reverse(content.len()));
     for content in by_room {
         let room = MAX_ENDPOINTS - content.len();
@@ -146,44 +147,39 @@ fn update(
     owner: &SliceOwner,
     slice: &EndpointSlice,
     ports: &[EndpointPort],
-    endpoints: &[Endpoint],
+    endpoints: &[Hinted],
     now: jiff::Timestamp,
 ) -> Option<Action> {
     let labels = labels(owner);
-    let mut body = json!({});
-    if slice.labels() != &labels {
-        let dropped = slice.labels().keys().filter(|key| !labels.contains_key(*key));
-        let dropped: BTreeMap<String, Value> = dropped.map(|key| (key.clone(), Value::Null)).collect();
-        body["metadata"]["labels"] = json!(dropped);
-        for (key, value) in &labels {
-            body["metadata"]["labels"][key] = json!(value);
-        }
-    }
+    let labels = label_changes(slice.labels(), &labels);
     let has_other_ports = sorted(slice.ports.clone()) != ports;
-    if has_other_ports {
-        body["ports"] = json!(ports);
-    }
-    if has_other_ports || !same(slice, endpoints) {
-        body["endpoints"] = json!(endpoints);
-        body["metadata"]["annotations"] = json!({LAST_CHANGE: seconds(now)});
-    }
-    if body == json!({}) {
+    let has_other_endpoints = has_other_ports || !same(slice, endpoints);
+    if labels.is_none() && !has_other_endpoints {
         return None;
     }
-    body["metadata"]["uid"] = json!(slice.uid());
+
+    let annotations = Body::new().with_some(LAST_CHANGE, has_other_endpoints.then(|| seconds(now)));
+    let metadata = Body::new().with("uid", slice.uid()).with_some("labels", labels).nest("annotations", &annotations);
+    let body = Body::new()
+        .nest("metadata", &metadata)
+        .with_some("ports", has_other_ports.then_some(ports))
+        .with_some("endpoints", has_other_endpoints.then_some(endpoints));
+
     let target = Target::namespaced(Kind::EndpointSlice.resource(), slice.namespace(), slice.name());
     Some(Action::merge(target, body))
 }
 
-fn same(slice: &EndpointSlice, endpoints: &[Endpoint]) -> bool {
-    slice.endpoints.len() == endpoints.len() && slice.endpoints().collect::<BTreeSet<_>>() == endpoints.iter().collect()
+fn same(slice: &EndpointSlice, endpoints: &[Hinted]) -> bool {
+    let as_set = |all| <[Hinted]>::iter(all).collect::<BTreeSet<_>>();
+    slice.endpoints == endpoints
+        || slice.endpoints.len() == endpoints.len() && as_set(&slice.endpoints) == as_set(endpoints)
 }
 
 fn create(
     owner: &SliceOwner,
     address_type: &str,
     ports: &[EndpointPort],
-    endpoints: &[Endpoint],
+    endpoints: &[Hinted],
     now: jiff::Timestamp,
 ) -> Action {
     Action::Create(Create {

@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_api::name::ObjectKey;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Env;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::backoff::Backoff;
 use super::revisions::{self, Begun, HASH_LABEL};
 use super::{look_when_available, owners_of};
+use crate::body::Body;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change};
 use crate::kind::Kind;
@@ -231,16 +232,16 @@ fn status(row: &Row<'_>) -> StatefulSetStatus {
     status
 }
 
-fn patch(set: &StatefulSet, status: &StatefulSetStatus) -> Value {
-    json!({"metadata": {"uid": set.uid()}, "status": {
-        "observedGeneration": status.observed_generation,
-        "replicas": status.replicas,
-        "readyReplicas": status.ready_replicas,
-        "availableReplicas": status.available_replicas,
-        "currentReplicas": status.current_replicas,
-        "updatedReplicas": status.updated_replicas,
-        "currentRevision": status.current_revision,
-        "updateRevision": status.update_revision,
-        "collisionCount": status.collision_count.unwrap_or(0),
-    }})
+fn patch(set: &StatefulSet, status: &StatefulSetStatus) -> Body {
+    let fields = Body::new()
+        .with("observedGeneration", status.observed_generation)
+        .with("replicas", status.replicas)
+        .with("readyReplicas", status.ready_replicas)
+        .with("availableReplicas", status.available_replicas)
+        .with("currentReplicas", status.current_replicas)
+        .with("updatedReplicas", status.updated_replicas)
+        .with("currentRevision", &status.current_revision)
+        .with("updateRevision", &status.update_revision)
+        .with("collisionCount", status.collision_count.unwrap_or(0));
+    Body::at_uid(set.uid()).nest("status", &fields)
 }

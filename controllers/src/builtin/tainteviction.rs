@@ -249,7 +249,12 @@ fn evict(pod: &Pod, now: Timestamp) -> Vec<Action> {
     let grace_seconds = quorate_env::bugs::happens("force-delete").then_some(0);
     vec![
         Action::Event(note),
-        Action::Patch(Patch { target: target(), subresource: Some("status"), kind: PatchKind::Strategic, body }),
+        Action::Patch(Patch {
+            target: target(),
+            subresource: Some("status"),
+            kind: PatchKind::Strategic,
+            body: body.into(),
+        }),
         Action::Delete(Delete { grace_seconds, ..Delete::of(target(), Some(pod.uid().to_owned())) }),
     ]
 }

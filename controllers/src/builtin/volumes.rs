@@ -20,6 +20,7 @@ pub(crate) mod default_class;
 pub(crate) mod ephemeral;
 pub(crate) mod generations;
 pub(crate) mod lifecycle;
+mod matching;
 mod offers;
 pub(crate) mod placement;
 pub(crate) mod provision;

@@ -5,6 +5,7 @@ use quorate_api::quorate::volumes::holdings::HOLDING_PREFIX;
 use quorate_api::quorate::volumes::node::{DELETE_PREFIX, REQUEST_PREFIX, TRASH_PREFIX};
 use quorate_api::quorate::volumes::volume::{self, Fill, VolumeId};
 
+use super::fit::{Fit, Shelf, position_of};
 use crate::objects::persistent::{PersistentVolume, PersistentVolumeClaim, VolumeAttachment};
 use crate::objects::{EndpointSlice, Node, Pod, Projected, Service};
 
@@ -16,9 +17,15 @@ pub(crate) enum Link {
     /// have its data or a request about it.
     Volume(String),
     /// From the volumes of a CSI driver's disk.
-    Disk { driver: String, handle: String },
-    /// From the claims and volumes of this class that have no partner.
+    Disk {
+        driver: String,
+        handle: String,
+    },
+    /// From the claims of this class that have no volume.
     Unbound(String),
+    /// From the same claims, and from the free volumes, by what they need and offer.
+    Waiting(Box<Fit>),
+    Free(Box<Fit>),
     /// From the local volumes that this node has had.
     FormerNode(String),
     /// From its EndpointSlices.
@@ -56,16 +63,20 @@ pub(super) fn of_pod(pod: &Pod) -> Vec<Link> {
 
 pub(super) fn of_claim(claim: &PersistentVolumeClaim) -> Vec<Link> {
     match claim.spec.volume_name.as_str() {
-        "" => vec![Link::Unbound(claim.class().unwrap_or_default().to_owned())],
+        "" => {
+            let fit = Fit { shelf: Shelf::of_claim(claim), bytes: -claim.bytes(), position: position_of(claim.uid()) };
+            vec![Link::Unbound(claim.class().unwrap_or_default().to_owned()), Link::Waiting(Box::new(fit))]
+        }
         name => vec![Link::Volume(name.to_owned())],
     }
 }
 
 pub(super) fn of_volume(volume: &PersistentVolume) -> Vec<Link> {
-    let mut links = match &volume.spec.claim_ref {
-        Some(claim) => vec![Link::Claim(claim.key())],
-        None => vec![Link::Unbound(volume.class().to_owned())],
-    };
+    let mut links: Vec<Link> = volume.spec.claim_ref.iter().map(|claim| Link::Claim(claim.key())).collect();
+    if volume.is_free() {
+        let fit = |shelf| Fit { shelf, bytes: volume.bytes(), position: position_of(volume.name()) };
+        links.extend(Shelf::of_volume(volume).map(|shelf| Link::Free(Box::new(fit(shelf)))));
+    }
     if let Some(csi) = &volume.spec.csi {
         links.push(Link::Disk { driver: csi.driver.clone(), handle: csi.volume_handle.clone() });
     }

@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use quorate_api::name::ObjectKey;
@@ -198,6 +199,19 @@ impl<K: Projected> Store<K> {
     pub(crate) fn linked(&self, link: &Link) -> Vec<Arc<K>> {
         let state = self.read();
         state.by_link.get(link).into_iter().flatten().filter_map(|key| state.objects.get(key)).cloned().collect()
+    }
+
+    /// The first objects that are `wanted` among those with a link in the range, in the order of the links.
+    pub(crate) fn linked_between(
+        &self,
+        links: RangeInclusive<Link>,
+        limit: usize,
+        wanted: impl Fn(&K) -> bool,
+    ) -> Vec<(Link, Arc<K>)> {
+        let state = self.read();
+        let keys = state.by_link.range(links).flat_map(|(link, keys)| keys.iter().map(move |key| (link, key)));
+        let objects = keys.filter_map(|(link, key)| Some((link, state.objects.get(key).filter(|own| wanted(own))?)));
+        objects.take(limit).map(|(link, object)| (link.clone(), Arc::clone(object))).collect()
     }
 
     /// Applies an event of the watch.

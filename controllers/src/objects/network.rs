@@ -133,15 +133,16 @@ pub(crate) struct EndpointSlice {
 }
 
 /// An endpoint as it is stored.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Hinted {
     #[serde(flatten)]
     pub(crate) endpoint: Endpoint,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hints: Option<Hints>,
 }
 
 /// Which clients should use an endpoint.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Hints {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -150,7 +151,7 @@ pub(crate) struct Hints {
     pub(crate) for_zones: Vec<Hint>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Hint {
     pub(crate) name: String,
@@ -202,6 +203,13 @@ impl Endpoints {
     /// Nobody serves there.
     pub(crate) fn is_of_an_election(&self) -> bool {
         self.annotations().contains_key(ELECTION_ANNOTATION)
+    }
+}
+
+impl Endpoint {
+    /// The name of the pod behind it.
+    pub(crate) fn pod(&self) -> Option<&str> {
+        self.target_ref.as_ref()?.name.as_deref()
     }
 }
 

@@ -180,6 +180,10 @@ impl ClaimRef {
 }
 
 impl PersistentVolume {
+    pub(crate) fn is_free(&self) -> bool {
+        self.spec.claim_ref.is_none() && self.status.phase == "Available" && !self.is_deleting()
+    }
+
     pub(crate) fn class(&self) -> &str {
         self.annotations().get(CLASS_ANNOTATION).or(self.spec.storage_class_name.as_ref()).map_or("", String::as_str)
     }

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use quorate_api::name::ObjectKey;
 use quorate_api::object::Object;
+use quorate_api::quota::{Measure, Scope};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::devices::PodClaim;
 use super::{Projected, projected};
+use crate::body::Body;
 
 /// Of a pod's annotations, only those with these prefixes are kept.
 const ANNOTATION_PREFIXES: [&str; 2] = ["batch.kubernetes.io/", "controller.kubernetes.io/"];
@@ -50,9 +52,17 @@ pub(crate) struct PodSpec {
     #[serde(deserialize_with = "with_claims")]
     pub(crate) volumes: Box<[Volume]>,
     pub(crate) resource_claims: Box<[PodClaim]>,
-    /// See [`required_node`].
-    #[serde(rename = "affinity", deserialize_with = "required_node")]
-    pub(crate) required_node: Box<str>,
+    #[serde(deserialize_with = "notable_affinity")]
+    pub(crate) affinity: Option<Box<Affinity>>,
+}
+
+/// The little that controllers need of it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Affinity {
+    /// The node that it requires by name, as a DaemonSet's pod does; empty if there is none.
+    pub(crate) required_node: String,
+    /// All of it, if it looks at other namespaces, which a quota may limit.
+    across_namespaces: Option<Value>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,14 +155,23 @@ pub(crate) struct PodCondition {
     pub(crate) kind: String,
     pub(crate) status: String,
     pub(crate) last_transition_time: Option<Time>,
+    #[serde(rename = "reason", deserialize_with = "is_infeasible")]
+    is_infeasible: bool,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ContainerStatus {
     pub(crate) name: String,
+    #[serde(skip_serializing)]
     pub(crate) restart_count: i32,
+    #[serde(skip_serializing)]
     pub(crate) state: ContainerState,
+    /// These two are kept only for a pod that [may be resized](Pod::may_be_resized).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    allocated_resources: Option<Box<Value>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resources: Option<Box<Value>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -201,7 +220,15 @@ impl Pod {
         }
         // An emptied map keeps its allocation.
         metadata.annotations.take_if(|annotations| annotations.is_empty());
-        Self { metadata, labels, owners, spec, status }
+
+        let mut pod = Self { metadata, labels, owners, spec, status };
+        if !pod.may_be_resized() {
+            for status in pod.status.container_statuses.iter_mut().chain(&mut pod.status.init_container_statuses) {
+                status.allocated_resources = None;
+                status.resources = None;
+            }
+        }
+        pod
     }
 
     /// Replaces each shareable part by an equal one of `others`.
@@ -262,39 +289,33 @@ impl Pod {
         !self.is_finished() && self.generation() > 1 + i64::from(self.is_deleting())
     }
 
-    /// The fields by which quotas measure a pod that was never resized.
-    pub(crate) fn metered(&self) -> Option<Object> {
-        let spec = &self.spec;
-        let pod = json!({
-            "metadata": {
-                "deletionTimestamp": self.metadata.deletion_timestamp,
-                "deletionGracePeriodSeconds": self.metadata.deletion_grace_period_seconds,
-            },
-            "spec": {
-                "containers": &spec.containers[..], "initContainers": &spec.init_containers[..],
-                "resources": spec.resources, "overhead": spec.overhead,
-                "activeDeadlineSeconds": spec.active_deadline_seconds, "priorityClassName": spec.priority_class_name,
-            },
-            "status": {"phase": self.status.phase, "qosClass": self.status.is_best_effort.then_some("BestEffort")},
-        });
-        Object::from_value(pod).ok()
-    }
+    /// The fields by which quotas measure a pod, as JSON. Pods for which they are equal use the same of any quota.
+    pub(crate) fn metered(&self) -> Vec<u8> {
+        let metadata = Body::new()
+            .with_some("deletionTimestamp", self.metadata.deletion_timestamp.as_ref())
+            .with_some("deletionGracePeriodSeconds", self.metadata.deletion_grace_period_seconds);
+        let spec = Body::new()
+            .with("containers", &self.spec.containers[..])
+            .with("initContainers", &self.spec.init_containers[..])
+            .with_some("resources", self.spec.resources.as_ref())
+            .with_some("overhead", self.spec.overhead.as_ref())
+            .with_some("activeDeadlineSeconds", self.spec.active_deadline_seconds)
+            .with("priorityClassName", &self.spec.priority_class_name)
+            .with_some("affinity", self.spec.affinity.as_ref().and_then(|own| own.across_namespaces.as_ref()));
 
-    /// Whether both use the same of any quota, by the fields of [`Self::metered`].
-    pub(crate) fn is_metered_as(&self, other: &Self) -> bool {
-        fn is_same(one: &Arc<[Container]>, other: &Arc<[Container]>) -> bool {
-            Arc::ptr_eq(one, other) || one == other
+        let mut status = Body::new()
+            .with_some("phase", self.is_finished().then_some(&self.status.phase))
+            .with_some("qosClass", self.status.is_best_effort.then_some("BestEffort"));
+        if self.may_be_resized() {
+            let infeasible = self.status.conditions.iter().filter(|own| own.is_infeasible);
+            let conditions: Vec<_> = infeasible.map(|own| json!({"type": own.kind, "reason": "Infeasible"})).collect();
+            status = status
+                .with("containerStatuses", &self.status.container_statuses)
+                .with("initContainerStatuses", &self.status.init_container_statuses)
+                .with("conditions", conditions);
         }
-        self.metadata.deletion_timestamp == other.metadata.deletion_timestamp
-            && self.metadata.deletion_grace_period_seconds == other.metadata.deletion_grace_period_seconds
-            && is_same(&self.spec.containers, &other.spec.containers)
-            && is_same(&self.spec.init_containers, &other.spec.init_containers)
-            && self.spec.resources == other.spec.resources
-            && self.spec.overhead == other.spec.overhead
-            && self.spec.active_deadline_seconds == other.spec.active_deadline_seconds
-            && self.spec.priority_class_name == other.spec.priority_class_name
-            && self.is_finished() == other.is_finished()
-            && self.status.is_best_effort == other.status.is_best_effort
+
+        Body::new().nest("metadata", &metadata).nest("spec", &spec).nest("status", &status).into_bytes()
     }
 
     pub(crate) fn claim_keys(&self) -> impl Iterator<Item = ObjectKey> {
@@ -328,13 +349,23 @@ impl Volume {
     }
 }
 
-/// The node that an affinity requires by name, as a DaemonSet's pod does; empty if there is none.
-fn required_node<'de, D: Deserializer<'de>>(from: D) -> Result<Box<str>, D::Error> {
-    let affinity = Value::deserialize(from)?;
-    let terms = &affinity["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+fn notable_affinity<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<Affinity>>, D::Error> {
+    let whole = Value::deserialize(from)?;
+    let terms = &whole["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
     let mut fields = terms.as_array().into_iter().flatten().filter_map(|term| term["matchFields"].as_array()).flatten();
     let named = fields.find(|field| field["key"] == "metadata.name" && field["operator"] == "In");
-    Ok(named.and_then(|field| field["values"][0].as_str()).unwrap_or_default().into())
+    let required_node = named.and_then(|field| field["values"][0].as_str()).unwrap_or_default().to_owned();
+
+    let scope = Scope { name: "CrossNamespacePodAffinity".to_owned(), ..Scope::default() };
+    let pod = Object::from_value(json!({"spec": {"affinity": whole}}));
+    let across_namespaces = pod.is_ok_and(|pod| scope.holds(Measure::Pod, &pod)).then_some(whole);
+
+    let affinity = Affinity { required_node, across_namespaces };
+    Ok((affinity != Affinity::default()).then(|| Box::new(affinity)))
+}
+
+fn is_infeasible<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    Ok(Option::<String>::deserialize(from)?.is_some_and(|reason| reason == "Infeasible"))
 }
 
 fn is_best_effort<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {

@@ -129,3 +129,34 @@ async fn a_write_that_was_admitted_before_a_new_limit_is_counted() {
     assert_eq!(cluster.used_later("configmaps").await, "1");
     cluster.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_extended_resource_is_given_back_from_the_cache_unless_claims_draw_on_it() {
+    const GPUS: &str = "requests.example.com/gpu";
+    let cluster = Cluster::with_quota(&[]).await;
+    let resources = json!({"requests": {"example.com/gpu": "1"}});
+    for name in ["p1", "p2"] {
+        let spec = json!({"containers": [{"name": "c", "resources": resources}]});
+        cluster.create("", "pods", json!({"metadata": {"name": name}, "spec": spec}));
+    }
+    cluster.patch("", "resourcequotas", "q", "", &json!({"spec": {"hard": {GPUS: "9"}}}));
+    assert_eq!(cluster.used_later(GPUS).await, "2");
+
+    let lists = cluster.fake.lists();
+    cluster.remove("pods", "p1");
+    assert_eq!(cluster.used_later(GPUS).await, "1");
+    assert_eq!(cluster.fake.lists(), lists + 1, "only the DeviceClasses");
+
+    let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "example.com/gpu"}});
+    cluster.fake.act(|world| world.create(Address::new("resource.k8s.io", "deviceclasses", "", ""), class).unwrap());
+    let devices = json!({"requests": [{"exactly": {"deviceClassName": "gpu", "count": 3}}]});
+    cluster.create(
+        "resource.k8s.io",
+        "resourceclaims",
+        json!({"metadata": {"name": "c"}, "spec": {"devices": devices}}),
+    );
+    cluster.patch("", "resourcequotas", "q", "status", &json!({"status": {"used": {GPUS: "4"}}}));
+    cluster.remove("pods", "p2");
+    assert_eq!(cluster.used_later(GPUS).await, "3");
+    cluster.stop().await;
+}

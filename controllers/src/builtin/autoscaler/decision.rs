@@ -188,7 +188,12 @@ impl<'a> Decision<'a> {
         let about = reference(Kind::HorizontalPodAutoscaler, self.hpa);
         let text = format!("New size: {desired}; reason: {cause}");
         let body = json!({"spec": {"replicas": desired}});
-        let patch = Patch { target: scale.target.clone(), subresource: Some("scale"), kind: PatchKind::Merge, body };
+        let patch = Patch {
+            target: scale.target.clone(),
+            subresource: Some("scale"),
+            kind: PatchKind::Merge,
+            body: body.into(),
+        };
         let warning = Event::warning(about.clone(), "FailedRescale", format!("{text}; error"));
         let success = Action::Event(Event::normal(about, "SuccessfulRescale", text));
         let write = [Action::Patch(patch).warn_on_refusal(warning), success];

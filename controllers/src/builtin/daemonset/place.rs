@@ -118,7 +118,8 @@ pub(super) fn is_current(pod: &Pod, hash: &str) -> bool {
 
 /// The node a pod stands on, or is meant for.
 pub(super) fn node_of(pod: &Pod) -> String {
-    if pod.spec.node_name.is_empty() { pod.spec.required_node.to_string() } else { pod.spec.node_name.clone() }
+    let required = || pod.spec.affinity.as_ref().map_or_default(|affinity| affinity.required_node.clone());
+    if pod.spec.node_name.is_empty() { required() } else { pod.spec.node_name.clone() }
 }
 
 /// The template's own tolerations and those every daemon has.

@@ -3,9 +3,8 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use serde_json::json;
-
 use super::{Rollout, bounds, revision};
+use crate::body::Body;
 use crate::builtin::reference;
 use crate::kind::Kind;
 use crate::objects::{Deployment, Projected, ReplicaSet};
@@ -21,7 +20,8 @@ pub(super) fn resize(deployment: &Deployment, set: &ReplicaSet, size: i32) -> Ve
     }
     let annotations: std::collections::BTreeMap<_, _> = sizes.into_iter().collect();
     let target = Target::namespaced(Kind::ReplicaSet.resource(), set.namespace(), set.name());
-    let body = json!({"metadata": {"uid": set.uid(), "annotations": annotations}, "spec": {"replicas": size}});
+    let metadata = Body::new().with("uid", set.uid()).with("annotations", annotations);
+    let body = Body::new().nest("metadata", &metadata).nest("spec", &Body::new().with("replicas", size));
     let mut actions = vec![Action::merge(target, body)];
     if set.replicas() != size {
         let direction = if size > set.replicas() { "up" } else { "down" };

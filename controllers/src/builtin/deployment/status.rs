@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Rollout, bounds, target};
+use crate::body::Body;
 use crate::objects::{Condition, Deployment, DeploymentStatus, Projected, condition};
 use crate::plan::{Action, Plan};
 
@@ -235,20 +236,18 @@ fn is_awaited(deployment: &Deployment, new: &DeploymentStatus) -> bool {
         || !new.conditions.iter().all(is_known)
 }
 
-fn patch(deployment: &Deployment, status: &DeploymentStatus) -> Value {
-    let mut body = json!({
-        "observedGeneration": status.observed_generation,
-        "replicas": status.replicas,
-        "updatedReplicas": status.updated_replicas,
-        "readyReplicas": status.ready_replicas,
-        "availableReplicas": status.available_replicas,
-        "unavailableReplicas": status.unavailable_replicas,
-    });
-    if let Some(terminating) = status.terminating_replicas {
-        body["terminatingReplicas"] = json!(terminating);
-    }
-    if status.conditions != deployment.status.conditions {
-        body["conditions"] = status.conditions.iter().map(Condition::to_sparse_json).collect();
-    }
-    json!({"metadata": {"uid": deployment.uid()}, "status": body})
+fn patch(deployment: &Deployment, status: &DeploymentStatus) -> Body {
+    let has_other_conditions = status.conditions != deployment.status.conditions;
+    let conditions = || status.conditions.iter().map(Condition::to_sparse_json).collect::<Vec<_>>();
+
+    let fields = Body::new()
+        .with("observedGeneration", status.observed_generation)
+        .with("replicas", status.replicas)
+        .with("updatedReplicas", status.updated_replicas)
+        .with("readyReplicas", status.ready_replicas)
+        .with("availableReplicas", status.available_replicas)
+        .with("unavailableReplicas", status.unavailable_replicas)
+        .with_some("terminatingReplicas", status.terminating_replicas)
+        .with_some("conditions", has_other_conditions.then(conditions));
+    Body::at_uid(deployment.uid()).nest("status", &fields)
 }

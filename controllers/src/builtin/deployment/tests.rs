@@ -288,7 +288,7 @@ fn a_taken_name_counts_as_a_collision() {
         json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": format!("web-{hash}")}, "spec": {}});
     scene.world.create(Address::new("apps", "replicasets", "a", ""), other).unwrap();
     let [Action::Patch(Patch { body, .. }), ..] = &scene.plan().actions[..] else { panic!("no patch") };
-    assert_eq!(*body, json!({"status": {"collisionCount": 1}}));
+    assert_eq!(**body, json!({"status": {"collisionCount": 1}}));
     scene.pass();
     scene.pass();
     assert_eq!(scene.sets().len(), 2);

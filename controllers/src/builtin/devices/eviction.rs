@@ -214,7 +214,12 @@ impl DeviceTaintEviction {
 
         let body = json!({"metadata": {"uid": rule.uid()}, "status": {"conditions": [condition]}});
         let target = Target::cluster(Kind::DeviceTaintRule.resource(), rule.name());
-        Plan::of(vec![Action::Patch(Patch { target, subresource: Some("status"), kind: PatchKind::Strategic, body })])
+        Plan::of(vec![Action::Patch(Patch {
+            target,
+            subresource: Some("status"),
+            kind: PatchKind::Strategic,
+            body: body.into(),
+        })])
     }
 }
 
@@ -272,7 +277,12 @@ fn deletion(pod: &Pod, now: Timestamp) -> [Action; 3] {
     let own = target(Kind::Pod, pod);
     [
         Action::Event(Event::normal(reference(Kind::Pod, pod), "DeviceTaintManagerEviction", "Marking for deletion")),
-        Action::Patch(Patch { target: own.clone(), subresource: Some("status"), kind: PatchKind::Strategic, body }),
+        Action::Patch(Patch {
+            target: own.clone(),
+            subresource: Some("status"),
+            kind: PatchKind::Strategic,
+            body: body.into(),
+        }),
         Action::Delete(Delete::of(own, Some(pod.uid().to_owned()))),
     ]
 }

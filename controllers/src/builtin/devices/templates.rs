@@ -73,7 +73,12 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     if !statuses.is_empty() {
         let body = json!({"metadata": {"uid": pod.uid()}, "status": {"resourceClaimStatuses": statuses}});
         let target = target(Kind::Pod, &*pod);
-        actions.push(Action::Patch(Patch { target, subresource: Some("status"), kind: PatchKind::Strategic, body }));
+        actions.push(Action::Patch(Patch {
+            target,
+            subresource: Some("status"),
+            kind: PatchKind::Strategic,
+            body: body.into(),
+        }));
     }
     if !pod.spec.node_name.is_empty() {
         actions.extend(reservations(&pass.cache, &pod));

@@ -7,27 +7,29 @@ fn now() -> Timestamp {
 }
 
 fn budget(spec: &Value, disrupted: &Value) -> Arc<PodDisruptionBudget> {
-    let budget = json!({
+    let mut budget = json!({
         "metadata": {"name": "b", "namespace": "a", "uid": "b", "generation": 2, "resourceVersion": "9"},
         "spec": spec, "status": {"disruptedPods": disrupted},
     });
+    budget["spec"]["selector"] = json!({});
     Arc::new(serde_json::from_value(budget).unwrap())
 }
 
-fn pods(ready: usize, unready: usize) -> Vec<Arc<Pod>> {
-    let make = |index: usize| {
+fn observed(budget: Arc<PodDisruptionBudget>, ready: usize, unready: usize, expected: Result<i32, String>) -> Observed {
+    let cache = Cache::default();
+    for index in 0..ready + unready {
         let status = if index < ready { "True" } else { "False" };
         let pod = json!({
             "metadata": {"name": format!("p{index}"), "namespace": "a"},
             "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": status}]},
         });
-        Arc::new(serde_json::from_value(pod).unwrap())
-    };
-    (0..ready + unready).map(make).collect()
+        cache.pods.put(serde_json::from_value(pod).unwrap());
+    }
+    Observed { pods: Pods::of(&budget, &cache, &Tallies::default()), budget, expected }
 }
 
 fn status_of(spec: &Value, disrupted: &Value, ready: usize, unready: usize, expected: i32) -> Value {
-    let observed = Observed { budget: budget(spec, disrupted), pods: pods(ready, unready), expected: Ok(expected) };
+    let observed = observed(budget(spec, disrupted), ready, unready, Ok(expected));
     let plan = plan(&observed, now());
     let Some(Action::Patch(patch)) = plan.actions.last() else { panic!("{plan:?}") };
     patch.body["status"].clone()
@@ -67,11 +69,8 @@ fn a_granted_eviction_counts_until_it_shows_or_times_out() {
 
 #[test]
 fn an_unknown_manager_closes_the_budget() {
-    let observed = Observed {
-        budget: budget(&json!({"maxUnavailable": 1}), &json!({})),
-        pods: pods(3, 0),
-        expected: Err("found no controllers for pod \"p0\"".to_owned()),
-    };
+    let expected = Err("found no controllers for pod \"p0\"".to_owned());
+    let observed = observed(budget(&json!({"maxUnavailable": 1}), &json!({})), 3, 0, expected);
     let plan = plan(&observed, now());
     let [Action::Patch(patch)] = &plan.actions[..] else { panic!("{plan:?}") };
     assert_eq!(patch.body["status"]["disruptionsAllowed"], 0);
@@ -83,7 +82,7 @@ fn an_unknown_manager_closes_the_budget() {
 fn only_what_decides_no_eviction_can_be_postponed() {
     let with_ready = |ready| {
         let budget = budget(&json!({"minAvailable": 2}), &json!({}));
-        status(&Observed { budget, pods: pods(ready, 4 - ready), expected: Ok(4) }, BTreeMap::new(), now())
+        status(&observed(budget, ready, 4 - ready, Ok(4)), BTreeMap::new(), now())
     };
 
     assert!(!is_awaited(&with_ready(3), &with_ready(4)));

@@ -1,4 +1,4 @@
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -25,7 +25,15 @@ fn pod(name: &str, ip: &str, ready: bool, named_port: i32) -> Arc<Pod> {
 }
 
 fn observed(endpoints: Option<Arc<Endpoints>>, pods: Vec<Arc<Pod>>) -> Observed {
-    Observed { service: Some(service()), endpoints, pods }
+    let cache = Cache::default();
+    cache.services.put(Arc::unwrap_or_clone(service()));
+    if let Some(own) = endpoints {
+        cache.endpoints.put(Arc::unwrap_or_clone(own));
+    }
+    for pod in pods {
+        cache.pods.put(Arc::unwrap_or_clone(pod));
+    }
+    EndpointsController::default().observe(&cache, &service().key())
 }
 
 fn now() -> Timestamp {
@@ -112,5 +120,22 @@ fn over_capacity_the_ready_and_listed_addresses_stay() {
     let [subset] = &endpoints.subsets[..] else { panic!("{endpoints:?}") };
     assert_eq!((subset.addresses.len(), subset.not_ready_addresses.len()), (MAX_ADDRESSES, 0));
 
-    assert_eq!(plan(&observed(Some(endpoints), pods(0)), now()), Plan::nothing());
+    assert_eq!(endpoints.annotations()[OVER_CAPACITY], "truncated");
+    assert_eq!(plan(&observed(Some(Arc::clone(&endpoints)), pods(0)), now()), Plan::nothing());
+
+    let listed = (10..MAX_ADDRESSES + 10).map(|number| numbered(number, true)).collect();
+    let complete = plan(&observed(Some(endpoints), listed), now());
+    let [Action::Patch(patch)] = &complete.actions[..] else { panic!("{complete:?}") };
+    assert_eq!(*patch.body, json!({"metadata": {"uid": "e", "annotations": {OVER_CAPACITY: null}}}));
+}
+
+#[test]
+fn a_pod_without_any_of_the_ports_takes_no_room() {
+    let mut named_only = Arc::unwrap_or_clone(service());
+    named_only.spec.ports.truncate(1);
+    let mut own = Arc::unwrap_or_clone(pod("p1", "10.0.0.1", true, 8080));
+    assert!(backend(&named_only, &own).is_some());
+
+    own.spec.containers = Arc::new([]);
+    assert!(backend(&named_only, &own).is_none());
 }

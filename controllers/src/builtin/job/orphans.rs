@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate_api::name::ObjectKey;
-use serde_json::json;
 
 use super::{ACCOUNT, finalizer_removal, pods};
 use crate::control_loop::{Pass, Pure};
@@ -49,9 +48,7 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
         let target = Target::namespaced(Kind::Job.resource(), pod.namespace(), &owner.name);
         plan = Plan { actions: vec![Action::ConfirmAbsent { target }], ..Plan::waiting(RECHECK) };
     }
-    let mut patch = finalizer_removal(&pod);
     // A Job that adopts the pod in the meantime relies on the finalizer.
-    patch.body["metadata"]["resourceVersion"] = json!(pod.resource_version());
-    plan.actions.push(Action::Patch(patch));
+    plan.actions.push(finalizer_removal(&pod, Some(pod.resource_version())));
     plan
 }

@@ -99,7 +99,7 @@ fn silence(node: &Node, conditions: &mut Vec<Condition>, now: Timestamp, plan: &
         target: Target::cluster(Kind::Node.resource(), node.name()),
         subresource: Some("status"),
         kind: PatchKind::Strategic,
-        body,
+        body: body.into(),
     }));
     if was_ready {
         plan.actions.push(Action::Event(Event {
@@ -184,7 +184,7 @@ fn unready(pod: &Pod, now: Timestamp) -> [Action; 2] {
         target: Target::namespaced(Kind::Pod.resource(), pod.namespace(), pod.name()),
         subresource: Some("status"),
         kind: PatchKind::Strategic,
-        body,
+        body: body.into(),
     });
     let note = Action::Event(Event {
         about: reference(Kind::Pod, pod),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::{Observed, Replicated};
+use crate::body::Body;
 use crate::builtin::string_map;
 use crate::kind::Kind;
 use crate::objects::{Condition, Pod, Projected, ReplicaStatus, condition};
@@ -65,19 +65,17 @@ pub(super) fn is_awaited(owner: &Replicated, new: &ReplicaStatus) -> bool {
         || is_complete(new) != is_complete(old)
 }
 
-pub(super) fn patch(owner: &Replicated, status: &ReplicaStatus) -> Value {
-    let mut body = json!({
-        "replicas": status.replicas,
-        "fullyLabeledReplicas": status.fully_labeled_replicas,
-        "readyReplicas": status.ready_replicas,
-        "availableReplicas": status.available_replicas,
-        "observedGeneration": status.observed_generation,
-    });
-    if let Some(terminating) = status.terminating_replicas {
-        body["terminatingReplicas"] = json!(terminating);
-    }
-    if status.conditions != owner.status.conditions {
-        body["conditions"] = status.conditions.iter().map(Condition::to_sparse_json).collect();
-    }
-    json!({"metadata": {"uid": owner.uid()}, "status": body})
+pub(super) fn patch(owner: &Replicated, status: &ReplicaStatus) -> Body {
+    let has_other_conditions = status.conditions != owner.status.conditions;
+    let conditions = || status.conditions.iter().map(Condition::to_sparse_json).collect::<Vec<_>>();
+
+    let fields = Body::new()
+        .with("replicas", status.replicas)
+        .with("fullyLabeledReplicas", status.fully_labeled_replicas)
+        .with("readyReplicas", status.ready_replicas)
+        .with("availableReplicas", status.available_replicas)
+        .with("observedGeneration", status.observed_generation)
+        .with_some("terminatingReplicas", status.terminating_replicas)
+        .with_some("conditions", has_other_conditions.then(conditions));
+    Body::at_uid(owner.uid()).nest("status", &fields)
 }

@@ -79,7 +79,7 @@ fn missing_pods_are_created_from_the_template() {
         })
     );
     assert_eq!(
-        status.body,
+        *status.body,
         json!({"metadata": {"uid": "uid-1"}, "status": {
             "replicas": 0, "fullyLabeledReplicas": 0, "readyReplicas": 0, "availableReplicas": 0, "observedGeneration": 1,
             "terminatingReplicas": 0,

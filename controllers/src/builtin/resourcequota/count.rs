@@ -36,7 +36,7 @@ struct Page {
 }
 
 /// Pods and ResourceClaims both draw on such a limit.
-pub(super) fn is_extended(name: &str) -> bool {
+fn is_extended(name: &str) -> bool {
     name.starts_with("requests.") && name.contains('/')
 }
 
@@ -111,6 +111,22 @@ impl Counter {
         Ok((tallies.collect(), kinds))
     }
 
+    /// Whether ResourceClaims draw on one of these, as pods do: a DeviceClass stands for that extended resource.
+    pub(super) async fn is_shared_with_claims(&self, amounts: &Amounts) -> Result<bool, PassError> {
+        let extended: Vec<&str> = amounts.names().filter(|name| is_extended(name)).collect();
+        let claims = Metered::of("resource.k8s.io", "resourceclaims").filter(|_| !extended.is_empty());
+        let Some(claims) = claims else { return Ok(false) };
+
+        let classes = self.device_classes().await?;
+        Ok(extended.iter().any(|name| claims.draws_on(name, &classes)))
+    }
+
+    async fn device_classes(&self) -> Result<Devices, PassError> {
+        let mut devices = Devices::default();
+        self.list(format!("{DEVICES}/deviceclasses"), true, &mut |class| devices.note_class(&class)).await?;
+        Ok(devices)
+    }
+
     async fn kinds(&self) -> Result<Arc<[Found]>, PassError> {
         let mut kept = self.kinds.lock().await;
         if let Some((until, kinds)) = &*kept
@@ -124,8 +140,8 @@ impl Counter {
     }
 
     async fn devices(&self, namespace: &str) -> Result<Devices, PassError> {
-        let (mut devices, mut claims) = (Devices::default(), Vec::new());
-        self.list(format!("{DEVICES}/deviceclasses"), true, &mut |class| devices.note_class(&class)).await?;
+        let mut devices = self.device_classes().await?;
+        let mut claims = Vec::new();
         let mut of_pods = |claim: Object| claims.extend(claiming_pod(&claim).map(|_| claim));
         self.list(format!("{DEVICES}/namespaces/{namespace}/resourceclaims"), false, &mut of_pods).await?;
         if !claims.is_empty() {

@@ -14,8 +14,8 @@ use quorate_api::quantity::Quantity;
 use serde_json::{Value, json};
 
 use super::offers::Offers;
-use super::{BOUND_BY_CONTROLLER, LOCAL_PROVISIONER, at_uid, at_version, normal, target, warning};
-use crate::builtin::{reference, selector_of};
+use super::{BOUND_BY_CONTROLLER, LOCAL_PROVISIONER, at_uid, at_version, matching, normal, target, warning};
+use crate::builtin::reference;
 use crate::control_loop::{Controller, Pass, PassError};
 use crate::informer::{Cache, Change, Link};
 use crate::kind::Kind;
@@ -43,7 +43,7 @@ impl Binder {
 
     pub(super) fn plan(&self, cache: &Cache, key: &ObjectKey) -> Plan {
         if key.namespace.is_none() {
-            let claims = cache.volumes.get(key).map_or_default(|volume| takers(cache, &volume));
+            let claims = |count| cache.volumes.get(key).map_or_default(|volume| takers(cache, &volume, count));
             return self.offers().offer(key, claims);
         }
 
@@ -85,7 +85,7 @@ impl Controller for Binder {
             Change::PersistentVolume(delta) => {
                 let mut keys: Vec<ObjectKey> = claims(Link::Volume(delta.key.name.clone())).collect();
                 keys.extend(delta.states().filter_map(|volume| Some(volume.spec.claim_ref.as_ref()?.key())));
-                keys.extend(delta.new.as_deref().is_some_and(is_free).then(|| delta.key.clone()));
+                keys.extend(delta.new.as_deref().is_some_and(PersistentVolume::is_free).then(|| delta.key.clone()));
                 keys
             }
             // Claims without a class may wait for a default one.
@@ -101,22 +101,14 @@ impl Controller for Binder {
     }
 }
 
-fn is_free(volume: &PersistentVolume) -> bool {
-    volume.spec.claim_ref.is_none() && volume.status.phase == "Available"
-}
-
-/// The waiting claims that could take the volume.
-fn takers(cache: &Cache, volume: &PersistentVolume) -> Vec<ObjectKey> {
+/// The waiting claims that could take the volume: all of them, or more than `count`.
+fn takers(cache: &Cache, volume: &PersistentVolume, count: usize) -> Vec<ObjectKey> {
     let class = cache.storage_classes.get(&ObjectKey::cluster(volume.class()));
-    if !is_free(volume) || class.is_some_and(|class| class.waits_for_consumer()) {
+    if !volume.is_free() || class.is_some_and(|class| class.waits_for_consumer()) {
         return Vec::new();
     }
 
-    let mut claims = cache.claims.linked(&Link::Unbound(volume.class().to_owned()));
-    claims.retain(|claim| {
-        let selector = claim.spec.selector.as_ref().map(selector_of);
-        mismatch(volume, claim).is_none() && selector.is_none_or(|selector| selector.matches(volume.labels()))
-    });
+    let mut claims = matching::claims_for(cache, volume, count);
     claims.sort_by_cached_key(|claim| rank(claim, volume));
     claims.iter().map(|claim| claim.key()).collect()
 }
@@ -179,15 +171,10 @@ fn other_class(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opti
 /// A reserved volume comes first; of the free ones, the smallest with the fewest access modes. With delayed binding the
 /// scheduler chooses among the free ones.
 fn best_match(cache: &Cache, claim: &PersistentVolumeClaim, is_delayed: bool) -> Option<Arc<PersistentVolume>> {
-    let selector = claim.spec.selector.as_ref().map(selector_of);
-    let is_offered = |volume: &Arc<PersistentVolume>| {
-        volume.status.phase == "Available" && selector.as_ref().is_none_or(|selector| selector.matches(volume.labels()))
-    };
     let mut candidates = cache.volumes.linked(&Link::Claim(claim.key()));
     candidates.retain(|volume| volume.is_for(claim));
     if !is_delayed {
-        let free = cache.volumes.linked(&Link::Unbound(claim.class().unwrap_or_default().to_owned()));
-        candidates.extend(free.into_iter().filter(is_offered));
+        candidates.extend(matching::volumes_for(cache, claim));
     }
 
     candidates.into_iter().filter(|volume| mismatch(volume, claim).is_none()).min_by_key(|volume| {

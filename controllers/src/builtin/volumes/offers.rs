@@ -21,9 +21,10 @@ pub(super) struct Offers {
 }
 
 impl Offers {
-    /// `claims` are all that the volume could serve now, in the order in which they are asked.
-    pub(super) fn offer(&mut self, volume: &ObjectKey, mut claims: Vec<ObjectKey>) -> Plan {
+    /// `claims` finds more than so many that the volume could serve now, or all, in the order in which they are asked.
+    pub(super) fn offer(&mut self, volume: &ObjectKey, claims: impl FnOnce(usize) -> Vec<ObjectKey>) -> Plan {
         let count = self.open.remove(volume).map_or(1, |before| before * GROWTH);
+        let mut claims = claims(count);
         let has_more = count < claims.len();
         claims.truncate(count);
         self.due.extend(claims);

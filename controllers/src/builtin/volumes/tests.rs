@@ -23,6 +23,7 @@ fn pass(cache: &Arc<Cache>, minutes: i64) -> Pass {
         now: Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes),
         last_failure: None,
         is_retry: false,
+        is_unfinished: false,
         grace: crate::grace::Grace::default(),
     }
 }

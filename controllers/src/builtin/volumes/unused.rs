@@ -52,6 +52,11 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     }
     let unused = Condition::new("Unused", (status, reason, message), pass.now).to_json();
     let body = at_uid(claim.as_ref(), json!({"status": {"conditions": [unused]}}));
-    let patch = Patch { target: target(claim.as_ref()), subresource: Some("status"), kind: PatchKind::Strategic, body };
+    let patch = Patch {
+        target: target(claim.as_ref()),
+        subresource: Some("status"),
+        kind: PatchKind::Strategic,
+        body: body.into(),
+    };
     Plan::of(vec![Action::Patch(patch)])
 }

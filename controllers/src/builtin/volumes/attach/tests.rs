@@ -43,6 +43,7 @@ impl Scene {
             now: Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes),
             last_failure: None,
             is_retry: false,
+            is_unfinished: false,
             grace: crate::grace::Grace::default(),
         };
         matches!(self.controller.plan(&pass, &ObjectKey::cluster(DISK)).actions[..], [Action::Delete(_)])
