@@ -39,6 +39,8 @@ spec:
         args:
         - --global.checknewversion=false
         - --entrypoints.web.address=:8000
+        # An idle connection into a lost zone would stay in the pool, and hang the request that takes it much later.
+        - --serverstransport.forwardingtimeouts.idleconntimeout=2s
         - --providers.kubernetesingress.namespaces=shop
         - --providers.kubernetesingress.disableclusterscoperesources=true
         resources: {requests: {cpu: 200m, memory: 64Mi}}
