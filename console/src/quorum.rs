@@ -6,7 +6,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_api::quorate::member_state::{Contact, DEAD, Facts, NOT_STARTED, Role};
+use quorate_api::quorate::member_state::{Contact, Facts, Role};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -210,8 +210,9 @@ impl Quorum {
     fn view(&self, now: Instant) -> View {
         let (known, own) = (&self.known, &self.endpoints[&self.chosen]);
         let members: Vec<Member> = known.members.iter().map(|peer| self.member(peer, now)).collect();
-        let voters = || known.members.iter().zip(&members).filter(|(peer, _)| peer.role == Role::Voter);
-        let alive = voters().filter(|(_, member)| !matches!(member.state, DEAD | NOT_STARTED)).count();
+        // The console may reach members that cannot reach each other.
+        let voters = || known.members.iter().filter(|peer| peer.role == Role::Voter);
+        let alive = voters().filter(|peer| peer.alive).count();
         let failure = || own.failure.clone().unwrap_or_else(|| "no answer".to_owned());
         View {
             via: own.status.as_ref().map_or(&self.chosen, |status| &status.member).clone(),
