@@ -102,6 +102,7 @@ impl ScenarioFlags {
             let trace = Trace {
                 checkpoints: std::mem::take(&mut outcome.checkpoints),
                 faults_took_effect: outcome.recording.faults.iter().all(|fault| fault.took_effect),
+                injection_error: outcome.recording.faults.iter().find_map(|fault| fault.injection_error.clone()),
                 errors: outcome.errors.clone(),
             };
             std::fs::write(path, serde_json::to_vec(&trace)?)?;

@@ -201,10 +201,7 @@ impl ExploreFlags {
             let done = search.journal.results().trials.len() - earlier.trials.len();
             doing(format_args!("at trial {} of {}", done + 1, left.len()));
 
-            if chain.len() > 1 && may_begin() && search.clear(chain)? {
-                return Ok(());
-            }
-            chain.iter().take_while(|_| may_begin()).try_for_each(|trial| search.examine(trial))
+            search.examine_all(chain, may_begin)
         };
 
         jobs.run(&chain::chains(&left, &trial::stages(search.runner.tasks)), |chain| {

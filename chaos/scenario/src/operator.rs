@@ -271,7 +271,7 @@ impl Operator {
                 drop(traffic);
                 if let Some(expected) = expected {
                     compared = seen;
-                    return left.is_zero() || self.state(&world.apis[0]).is_ok_and(|state| expected.matches(&state));
+                    return left.is_zero() || self.state(world).is_ok_and(|state| expected.matches(&state));
                 }
             }
 
@@ -291,16 +291,18 @@ impl Operator {
         self.proxy.traffic.lock().deleted.values().filter(|name| is_selected(name)).count()
     }
 
-    pub(crate) fn state(&self, api: &Api) -> Result<State> {
-        let resources = self.proxy.traffic.lock().resources.clone();
+    pub(crate) fn state(&self, world: &World<'_>) -> Result<State> {
+        let mut collections = world.baseline.map_or_default(|baseline| baseline.collections.clone());
+        collections.extend(self.proxy.traffic.lock().resources.clone());
+
         let mut objects = BTreeMap::new();
-        for (resource, collection) in resources {
-            let listed = match api.list(&collection, "") {
+        for (resource, collection) in &collections {
+            let listed = match world.apis[0].list(collection, "") {
                 // Its definition is deleted, or it can only be created.
                 Err(failure) if matches!(failure.code(), Some(404 | 405)) => Vec::new(),
                 listed => listed?,
             };
-            objects.insert(resource, listed);
+            objects.insert(resource.clone(), listed);
         }
 
         // The cluster's own token expires at another time in each trial, but not in two that start together.
@@ -311,7 +313,7 @@ impl Operator {
             });
         }
 
-        Ok(State { objects, created: traffic.created.clone(), deleted: traffic.deleted.clone() })
+        Ok(State { objects, collections, created: traffic.created.clone(), deleted: traffic.deleted.clone() })
     }
 }
 

@@ -39,6 +39,9 @@ pub(crate) struct FaultRecord {
     pub(crate) recovery: Option<f64>,
     /// The application's events and log lines from that time.
     pub(crate) excerpt: Vec<String>,
+    /// Only for `explore`; the evidence says it too.
+    #[serde(skip)]
+    pub(crate) injection_error: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]

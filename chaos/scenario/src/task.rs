@@ -41,7 +41,7 @@ pub(crate) fn record(world: &World<'_>, line: usize, title: &str, outcome: Resul
 
     if let Some((operator, checkpoints)) = world.operator.zip(world.checkpoints.as_ref()) {
         let error = (!passed).then(|| detail.clone());
-        match operator.state(&world.apis[0]) {
+        match operator.state(world) {
             Ok(state) => checkpoints.lock().push(Checkpoint { line, error, writes: operator.take_writes(), state }),
             Err(error) => world.halt(format_args!("the objects cannot be listed: {error:#}")),
         }

@@ -9,6 +9,8 @@ use serde_json::Value;
 pub(crate) struct Trace {
     pub(crate) checkpoints: Vec<Checkpoint>,
     pub(crate) faults_took_effect: bool,
+    /// Why a fault could not be injected, as opposed to having no effect.
+    pub(crate) injection_error: Option<String>,
     pub(crate) errors: Vec<String>,
 }
 
@@ -31,8 +33,10 @@ pub(crate) struct Write {
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(crate) struct State {
-    /// All objects of each resource that the operator has watched or written.
+    /// All objects of each resource that the operator has watched or written, in this run or in a clean one.
     pub(crate) objects: BTreeMap<String, Vec<Value>>,
+    /// The path under which each of them is listed.
+    pub(crate) collections: BTreeMap<String, String>,
     /// By UID: what the operator has created, and deleted, since the run began.
     pub(crate) created: BTreeMap<String, ObjectName>,
     pub(crate) deleted: BTreeMap<String, ObjectName>,

@@ -12,9 +12,13 @@ use super::runner::Run;
 use super::trial::{Position, Trial};
 use crate::trace::State;
 
-/// By the line of the step in the trial's scenario.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Baseline(BTreeMap<usize, Expected>);
+pub(crate) struct Baseline {
+    /// By the line of the step in the trial's scenario.
+    steps: BTreeMap<usize, Expected>,
+    /// Those of the clean runs. A fault may keep the operator from ever touching one, and so leak its objects.
+    pub(crate) collections: BTreeMap<String, String>,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Expected {
@@ -34,11 +38,13 @@ impl Baseline {
             let needs_wait = faulted.contains(&step) || trial.steps.last() == Some(&step);
             (!needs_wait).then(|| (*line, Expected { writes, states: checkpoints.map(|it| it.state.clone()) }))
         };
-        Self(lines.iter().filter_map(expected).collect())
+        let last = clean.into_iter().filter_map(|run| run.checkpoints.last());
+        let collections = last.flat_map(|(_, checkpoint)| checkpoint.state.collections.clone()).collect();
+        Self { steps: lines.iter().filter_map(expected).collect(), collections }
     }
 
     pub(crate) fn after(&self, line: usize) -> Option<&Expected> {
-        self.0.get(&line)
+        self.steps.get(&line)
     }
 }
 

@@ -29,9 +29,10 @@ fn may_follow(later: &Trial, earlier: &Trial, stages: &[RangeInclusive<usize>]) 
     // Objects are compared at the end of each stage. Stale reads begin only after their steps.
     let keeps_comparisons =
         is_stale || stages.iter().any(|it| it.start() == window.start() && window.end() <= it.end());
-    // An operator may answer any fault by a restart or a new list, and so repair what another kind did to its memory.
+    // A restart repairs what an earlier fault did to the operator's memory, and so may its answer to a fault of another kind.
     let is_last = is_stale && stages.last().is_some_and(|it| it.end() == window.end());
-    let keeps_memory = first.kind == second.kind || is_last;
+    let restarts = is_stale || second.kind == ApiFaultKind::KillOperator;
+    let keeps_memory = (first.kind == second.kind && !restarts) || is_last;
 
     before.end() < window.start() && keeps_comparisons && keeps_memory
 }

@@ -65,9 +65,10 @@ pub(super) fn verdict(trials: &[Trial], part: Part, results: &Results) -> Verdic
     } else if part.of > 1 {
         notes.push("this part is complete".to_owned());
     }
+    let is_useless = effective == 0 && !outcomes.is_empty();
+    notes.extend(is_useless.then(|| "a run in which no fault takes effect fails".to_owned()));
     notes.extend(results.notes.iter().cloned());
 
     let verdict = Verdict::new(Kind::Expectation, "faults are explored".to_owned(), effective > 0, notes.join("; "));
-    let is_useless = effective == 0 && !outcomes.is_empty();
     if outcomes.len() < trials.len() && !is_useless { verdict.skip(Skipped::Incomplete) } else { verdict }
 }

@@ -28,7 +28,11 @@ impl Findings<'_> {
     /// Replaces what this run has written for the same title. Returns the words for the report.
     pub(super) fn write(&self, finding: &Finding) -> Result<String> {
         let file = self.write_file(finding).with_context(|| format!("cannot write to {}", self.out.display()))?;
-        let fault = finding.trial.faults.first().map_or_default(|(fault, _)| fault.kind.name());
+        let steps = finding.trial.faulted_steps().into_iter();
+        let mut faults: Vec<_> =
+            steps.filter_map(|step| Some(finding.trial.fault_during(step)?.0.kind.name())).collect();
+        faults.dedup();
+        let fault = faults.join(" and ");
 
         Ok(format!("after {fault}, {}; see {}", finding.detail, file.display()))
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_lab::await_until::await_until;
@@ -61,6 +61,9 @@ impl Runner<'_> {
         std::fs::remove_dir_all(&folder)?;
         self.check_time()?;
         let trace = trace?;
+        if let Some(error) = trace.injection_error {
+            bail!("a fault could not be injected: {error}");
+        }
 
         let located = trace.checkpoints.into_iter().filter_map(|it| Some((*positions.get(&it.line)?, it)));
         let run = Run { checkpoints: located.collect(), took_effect: trace.faults_took_effect };

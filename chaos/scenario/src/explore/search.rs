@@ -53,20 +53,24 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Returns whether one run has cleared all of these trials.
-    pub(super) fn clear(&self, trials: &[&Trial]) -> Result<bool> {
+    /// Tries a chain in one run, and if that does not clear it, each trial alone while one `may_begin`.
+    pub(super) fn examine_all(&self, trials: &[&Trial], may_begin: impl Fn() -> bool) -> Result<()> {
         let shared = chain::joined(trials);
-        let is_clean = |run: Run| run.took_effect && self.suspects(&shared, &run).is_empty();
-        if !self.runner.run(&shared, Some(self.clean)).is_ok_and(is_clean) {
-            return Ok(false);
+        let run = (trials.len() > 1 && may_begin()).then(|| self.runner.run(&shared, Some(self.clean)));
+        let suspects = run.and_then(Result::ok).filter(|run| run.took_effect).map(|run| self.suspects(&shared, &run));
+        if suspects.as_ref().is_some_and(Vec::is_empty) {
+            let cleared = |trial: &&Trial| self.journal.add(Entry::Trial { name: trial.name(), took_effect: true });
+            return trials.iter().try_for_each(cleared);
         }
 
-        trials.iter().try_for_each(|trial| self.journal.add(Entry::Trial { name: trial.name(), took_effect: true }))?;
-        Ok(true)
+        let examined = trials.iter().take_while(|_| may_begin()).try_for_each(|trial| self.examine(trial));
+        // What no trial has shown alone may be a race, or need several faults.
+        self.check(suspects.unwrap_or_default())?;
+        examined
     }
 
     /// Enters the trial in the journal, unless it is to be repeated.
-    pub(super) fn examine(&self, trial: &Trial) -> Result<()> {
+    fn examine(&self, trial: &Trial) -> Result<()> {
         let run = match self.run(trial, Some(self.clean)) {
             Err(_) if !self.runner.has_time() => return Ok(()),
             run => run.context("a trial could not run")?,
@@ -82,9 +86,16 @@ impl Search<'_> {
             }
         }
 
+        let is_checked = !run.took_effect || self.check(self.suspects(trial, &run))?;
+        let entry = Entry::Trial { name: trial.name(), took_effect: run.took_effect };
+        if is_checked { self.journal.add(entry) } else { Ok(()) }
+    }
+
+    /// Returns whether each could be confirmed or dismissed.
+    fn check(&self, suspects: Vec<Finding>) -> Result<bool> {
         let mut confirmed = Vec::new();
         let mut is_checked = true;
-        for suspect in if run.took_effect { self.suspects(trial, &run) } else { Vec::new() } {
+        for suspect in suspects {
             let title = suspect.title.clone();
             if let Some(first) = confirmed.first().filter(|_| confirmed.len() >= MAX_FINDINGS_PER_TRIAL) {
                 self.note(format!("seen beside {first}: {title}"))?;
@@ -97,9 +108,7 @@ impl Search<'_> {
                 None => is_checked = false,
             }
         }
-
-        let entry = Entry::Trial { name: trial.name(), took_effect: run.took_effect };
-        if is_checked { self.journal.add(entry) } else { Ok(()) }
+        Ok(is_checked)
     }
 
     fn note(&self, note: String) -> Result<()> {

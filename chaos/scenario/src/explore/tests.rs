@@ -108,7 +108,8 @@ fn every_trial_is_a_scenario_with_the_users_steps() {
     let write = Write { verb: "update".to_owned(), resource: "jobs.batch".to_owned() };
 
     let mut kinds = BTreeSet::new();
-    for trial in trial::candidates(&tasks, &[vec![write], vec![], vec![], vec![]], Duration::from_secs(2)) {
+    for trial in trial::candidates(&tasks, &[vec![write.clone()], vec![], vec![write], vec![]], Duration::from_secs(2))
+    {
         let (text, positions) = trial.render(&[], &tasks);
         let read = spec::read(&text, "test").unwrap();
 
@@ -118,6 +119,8 @@ fn every_trial_is_a_scenario_with_the_users_steps() {
 
         let kind = trial.faults[0].0.kind;
         assert!(!(kind.stalls() && trial.faulted_steps().contains(&1)), "an expectation is stalled: {text}");
+        let withholds_from_the_command = kind.stalls() && trial.faulted_steps().contains(&3);
+        assert!(!withholds_from_the_command, "{text}");
         kinds.insert(kind);
     }
 
@@ -216,5 +219,6 @@ fn trials_share_a_run_without_losing_a_comparison() {
         let kinds = Vec::from_iter(shared.faults.iter().map(|(fault, _)| fault.kind));
         let before_last = kinds.strip_suffix(&[ApiFaultKind::StaleReads]).unwrap_or(&kinds);
         assert!(before_last.iter().all(|kind| *kind == kinds[0]), "{text}");
+        assert!(!kinds[1..].contains(&ApiFaultKind::KillOperator), "a kill hides what came before: {text}");
     }
 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::spec::operator::{ApiFault, ApiFaultKind};
-use crate::spec::task::Task;
+use crate::spec::task::{Task, Work};
 use crate::trace::Write;
 
 /// Steps are named by their indexes in the user's scenario.
@@ -115,8 +115,10 @@ pub(super) fn candidates(tasks: &[&Task], writes: &[Vec<Write>], stall_limit: Du
     for (index, stage) in stages.iter().enumerate() {
         let first = *stage.start();
         let next = stages.get(index + 1);
-        if let Some(next) = next {
-            ranked.push(((0, ApiFaultKind::Relist), trial(fault(ApiFaultKind::Relist), first..=*next.start(), first)));
+        // A command may check the operator's work, which cannot be done while its events are withheld.
+        let skipped_change = next.map(|next| *next.start()).filter(|step| !matches!(tasks[*step].work, Work::Run(_)));
+        if let Some(end) = skipped_change {
+            ranked.push(((0, ApiFaultKind::Relist), trial(fault(ApiFaultKind::Relist), first..=end, first)));
         }
 
         // Writes are counted by resource, since concurrent controllers interleave theirs differently in each run.
@@ -129,7 +131,7 @@ pub(super) fn candidates(tasks: &[&Task], writes: &[Vec<Write>], stall_limit: Du
                 let mut ends = match kind {
                     ApiFaultKind::Conflict if !matches!(write.verb.as_str(), "update" | "patch") => Vec::new(),
                     ApiFaultKind::StallWatches => vec![step],
-                    ApiFaultKind::Relist => vec![next.map_or(step, |next| *next.start())],
+                    ApiFaultKind::Relist => vec![skipped_change.unwrap_or(step)],
                     ApiFaultKind::StaleReads => vec![*next.unwrap_or(stage).end(), tasks.len() - 1],
                     _ => vec![*stage.end()],
                 };

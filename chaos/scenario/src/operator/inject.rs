@@ -33,6 +33,7 @@ pub(crate) fn run(world: &World<'_>, fault: &ApiFault, steps: &dyn Fn()) {
         task::record(world, fault.line, &format!("the operator settles after {}", fault.kind.name()), settled);
     }
 
+    let injection_error = injected.as_ref().err().map(|error| format!("{error:#}"));
     let evidence = injected.and(operator.proxy.update(conclude));
     let took_effect = evidence.is_ok();
     let evidence = evidence.unwrap_or_else(|error| format!("{error:#}"));
@@ -46,6 +47,7 @@ pub(crate) fn run(world: &World<'_>, fault: &ApiFault, steps: &dyn Fn()) {
         took_effect,
         cut_short,
         evidence,
+        injection_error,
         ..FaultRecord::default()
     };
     world.recording.lock().faults.push(record);
