@@ -276,7 +276,8 @@ mod tests {
 
     #[test]
     fn a_node_is_compared_with_one_of_the_pods_that_choose_alike() {
-        let (mut queue, start) = (Queue::default(), now());
+        let mut queue = Queue::default();
+        let start = now();
         for (disk, number) in ["ssd", "tape"].into_iter().flat_map(|disk| (0..50).map(move |number| (disk, number))) {
             queue.put_unschedulable(key(&format!("{disk}-{number}")), 0, 1, (FilterSet::ALL, Some(disk.into())), start);
         }

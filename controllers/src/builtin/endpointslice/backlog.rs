@@ -34,7 +34,7 @@ impl Changed {
         Self::Pods([name.to_owned()].into())
     }
 
-    /// The pods whose endpoints differ, by our own write or by somebody else's.
+    /// The pods whose endpoints differ, by this controller's write or by another client's.
     pub(super) fn in_slice(delta: &Delta<EndpointSlice>) -> Self {
         // A write to a deleted slice is lost without a failure, and may have had other pods.
         let Some(new) = &delta.new else { return Self::Anything };

@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_kept_tally_vouches_only_for_the_changes_that_it_was_given() {
-        let (cache, census) = (Cache::default(), Census::default());
+        let cache = Cache::default();
+        let census = Census::default();
         let put = |revision: u64| {
             let metadata =
                 json!({"name": format!("p{revision}"), "namespace": "a", "resourceVersion": revision.to_string()});
