@@ -28,6 +28,7 @@ use serde_json::{Value, json};
 pub(crate) use self::added::keep_apart;
 pub use self::added::{add, usage};
 pub use self::backfill::{backfill, record_existing};
+pub use self::unusual::apart_from_nodes;
 use crate::guard::{GuardRequest, Guards};
 
 /// Joins that race for the same range try the next one, so often at most.

@@ -63,8 +63,7 @@ impl Ipv6Ranges {
     pub(crate) fn assign(self, node: &mut Object) -> Result<(), Status> {
         let reserved = first(node).parse::<Ipv4Net>().ok();
         let derived = reserved.and_then(|range| self.ipv4.ipv6_range(self.ipv6, range));
-        let mut given = node.get("/spec/podCIDRs").and_then(Value::as_array).into_iter().flatten();
-        let chosen = given.find_map(|range| range.as_str()?.parse::<Ipv6Net>().ok());
+        let chosen = ipv6_range(node);
         match (chosen, reserved.zip(derived)) {
             (Some(range), _) if chosen != derived && (self.ipv6.contains(&range) || range.contains(&self.ipv6)) => {
                 let why =
@@ -76,6 +75,15 @@ impl Ipv6Ranges {
             _ => Ok(()),
         }
     }
+
+    /// The Node's IPv6 range, if no reservation keeps it apart from those of other nodes.
+    pub(crate) fn outside(self, node: &Object) -> Option<Ipv6Net> {
+        ipv6_range(node).filter(|range| !self.ipv6.contains(range))
+    }
+}
+
+fn ipv6_range(node: &Object) -> Option<Ipv6Net> {
+    node.get("/spec/podCIDRs")?.as_array()?.iter().find_map(|range| range.as_str()?.parse().ok())
 }
 
 fn first(node: &Object) -> &str {

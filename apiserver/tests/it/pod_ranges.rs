@@ -220,3 +220,20 @@ async fn ranges_outside_the_pod_network_do_not_overlap() {
         tokio::join!(create(&world, "one", Some("10.8.0.0/24")), create(&world, "two", Some("10.8.0.0/23")));
     assert_eq!((one.code.min(two.code), one.code.max(two.code)), (201, 403));
 }
+
+#[tokio::test(start_paused = true)]
+async fn ipv6_ranges_outside_the_pod_network_do_not_overlap() {
+    let families = PodFamilies::Ipv6Only("fd00::/56".parse().unwrap());
+    let world = World::bootstrapped(configured(|config| config.cluster.pod_families = families)).await;
+    create(&world, "first", Some("2001:db8::/64")).await.expect(201);
+    for range in ["2001:db8::/64", "2001:db8::/80", "2001:db8::/48"] {
+        let refusal = create(&world, "other", Some(range)).await.expect(403).message();
+        assert!(refusal.ends_with("overlaps 2001:db8::/64 of node \"first\"; choose another range"), "{refusal}");
+    }
+    create(&world, "first", Some("2001:db8::/64")).await.expect(409);
+    create(&world, "beside", Some("2001:db8:0:1::/64")).await.expect(201);
+
+    let (one, two) =
+        tokio::join!(create(&world, "one", Some("2001:db8:1::/64")), create(&world, "two", Some("2001:db8:1::/56")));
+    assert_eq!((one.code.min(two.code), one.code.max(two.code)), (201, 403));
+}

@@ -1,14 +1,15 @@
 //! Ranges of another size than the cluster gives out. Their Nodes also take the records of the usual ranges that they
 //! overlap, so that none of those is given out. A range outside the pod network is compared with all that are taken.
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use quorate_api::name::GroupResource;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::record::{FORMAT, Record};
-use quorate_apiserver_storage::{Storage, key};
-use quorate_raft_store::Op;
+use quorate_apiserver_storage::{Home, Storage, Stored, key, stored_status};
+use quorate_raft_store::{Op, Range};
+use serde_json::Value;
 
-use super::{BY_RANGE, added, all_taken, is_recorded, overlap, range_key, read, taken, unchanged};
+use super::{BY_RANGE, added, all_of, all_taken, is_recorded, overlap, range_key, read, taken, unchanged};
 use crate::guard::Guards;
 
 /// The owner of a usual range that smaller ones lie in. No node has this name.
@@ -71,7 +72,7 @@ pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> R
 
     let networks = added::networks(storage).await?.0;
     if !networks.iter().any(|network| network.cidr.contains(&range)) && is_recorded(storage).await? {
-        guards = guards.and(outside(storage, node).await?);
+        guards = guards.and(outside(storage, node, "outside-pods").await?);
     } else if covered.is_empty() {
         return Ok(guards);
     }
@@ -87,9 +88,26 @@ pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> R
     Ok(guards)
 }
 
+/// An IPv6 range outside the pod network has no record, so it is compared with those of all Nodes.
+pub async fn apart_from_nodes(storage: &Storage, node: &str, range: Ipv6Net) -> Result<Guards, Status> {
+    // Read first, so that a Node that the list lacks fails the transaction.
+    let guards = outside(storage, node, "outside-ipv6-pods").await?;
+
+    for item in all_of(storage, Range::prefix(Home::new("", "nodes").range("").0)).await? {
+        let other = Stored::open(&item).and_then(|stored| stored.object()).map_err(stored_status)?;
+        let ranges = other.get("/spec/podCIDRs").and_then(Value::as_array).into_iter().flatten();
+        let mut ranges = ranges.filter_map(|range| range.as_str()?.parse::<Ipv6Net>().ok());
+        if let Some(taken) = ranges.find(|taken| other.name() != node && overlap(*taken, range)) {
+            let why = format!("pod CIDR {range} overlaps {taken} of node {:?}; choose another range", other.name());
+            return Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why));
+        }
+    }
+    Ok(guards)
+}
+
 /// Ranges outside the pod network share no usual range, so all write one record, and two concurrent ones conflict.
-async fn outside(storage: &Storage, node: &str) -> Result<Guards, Status> {
-    let key = key::internal("network", "outside-pods");
+async fn outside(storage: &Storage, node: &str, record: &str) -> Result<Guards, Status> {
+    let key = key::internal("network", record);
     let compare = unchanged(key.clone(), read(storage, key.clone()).await?.as_ref());
     let mark = Op::Put { key, value: format!("{FORMAT} {node}").into(), ttl: None };
 

@@ -30,7 +30,7 @@ use quorate_apiserver_registry::guard::{GuardRequest, Guards};
 use quorate_apiserver_registry::keep::keep;
 use quorate_apiserver_registry::kinds::DoorRules;
 use quorate_apiserver_registry::ledger::{self, devices, reservation};
-use quorate_apiserver_registry::{Row, declared, gated, legacy};
+use quorate_apiserver_registry::{Row, declared, gated, legacy, pod_cidr};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
@@ -563,7 +563,9 @@ impl<'a> Writer<'a> {
         let Some((node, ranges)) = new.zip(ranges) else { return guards };
         let guards = guards.map_err(|refusal| ranges.with_own_ranges(refusal))?;
         ranges.assign(node)?;
-        Ok(guards)
+
+        let Some(range) = ranges.outside(node) else { return Ok(guards) };
+        Ok(guards.and(Box::pin(pod_cidr::apart_from_nodes(self.call.server.storage(), node.name(), range)).await?))
     }
 
     async fn allocate(&self, new: &mut Object, old: Option<&Object>) -> Result<(), Status> {
