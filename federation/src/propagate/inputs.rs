@@ -7,6 +7,7 @@ pub mod deletion;
 pub(super) mod kinds;
 pub(super) mod lookup;
 pub(super) mod marks;
+pub(super) mod outline;
 pub(super) mod ownership;
 pub mod restore;
 mod selections;

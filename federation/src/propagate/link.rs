@@ -211,8 +211,6 @@ pub(super) struct Entry {
     pub surplus: Option<Surplus>,
     /// The resourceVersion that a write without an answer had as its precondition. It may land until that has changed.
     pub unanswered: Option<Box<str>>,
-    /// The target with which the copy was last in order, while the present one is not written.
-    pub earlier: Option<Arc<Target>>,
     /// The latest list of its kind has shown an object of this name.
     pub is_listed: bool,
     pub busy: bool,
@@ -482,7 +480,6 @@ impl Link {
         }
         let has_waited = matches!((&want, &entry.want), (Want::Wait(step, _), Want::Leave(taken)) if step == taken);
         if entry.want != want && !(has_waited && is_reachable) {
-            entry.earlier = entry.earlier.take().or_else(|| entry.target().cloned());
             (entry.want, entry.outcome, entry.failures, entry.surplus) = (want, None, 0, None);
             entry.is_fencing = false;
             entry.doubt_rights(self);

@@ -34,11 +34,13 @@ pub(crate) const SCALE: &str = "federation.quorate.io/template-replicas";
 pub(crate) const OVERRIDES: &str = "federation.quorate.io/overrides";
 /// A hash of the pod template that the hub last rendered, before the member's admission.
 pub(crate) const POD_HASH: &str = "federation.quorate.io/pod-template-hash";
+/// Which fields the hub last sent; see [`crate::propagate::inputs::outline`].
+pub(crate) const FIELDS: &str = "federation.quorate.io/fields";
 /// What the hub has added to a StatefulSet's first ordinal.
 pub(crate) const ORDINAL_OFFSET: &str = "federation.quorate.io/ordinal-offset";
 /// On a template that `quorate federation adopt` made, and so on its copies: the user has handed the object to the hub.
 pub(crate) const IMPORTED: &str = "federation.quorate.io/imported";
-pub(crate) const ANNOTATIONS: [&str; 13] = [
+pub(crate) const ANNOTATIONS: [&str; 14] = [
     IMPORTED,
     SOURCE,
     TEMPLATE_UID,
@@ -50,6 +52,7 @@ pub(crate) const ANNOTATIONS: [&str; 13] = [
     SCALE,
     OVERRIDES,
     POD_HASH,
+    FIELDS,
     ORDINAL_OFFSET,
     FALLBACK_ANNOTATION,
 ];

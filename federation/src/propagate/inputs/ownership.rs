@@ -42,7 +42,7 @@ pub(crate) fn first_addition(fields: &Value, own: &Value) -> Option<String> {
 }
 
 /// The key fields of a `k:{...}` entry.
-fn key_of(entry: &str) -> Option<serde_json::Map<String, Value>> {
+pub(super) fn key_of(entry: &str) -> Option<serde_json::Map<String, Value>> {
     serde_json::from_str(entry.strip_prefix("k:")?).ok()
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn owns(mut fields: &Value, mut object: &Value, pointer: &str) -> boo
 }
 
 /// The part of `parent` that an entry of `fieldsV1` names. An item may leave a key field to its default.
-fn part<'a>(parent: &'a Value, entry: &str) -> Option<&'a Value> {
+pub(super) fn part<'a>(parent: &'a Value, entry: &str) -> Option<&'a Value> {
     if let Some(name) = entry.strip_prefix("f:") {
         return parent.get(name);
     }
@@ -79,17 +79,6 @@ fn part<'a>(parent: &'a Value, entry: &str) -> Option<&'a Value> {
         Some(key) => key.iter().all(|(name, value)| item.get(name).is_none_or(|own| own == value)),
         None => entry == format!("v:{item}"),
     })
-}
-
-/// Those of `fields` that are in `earlier`, and no longer in `sent`.
-pub(crate) fn removed(fields: &Value, earlier: &Value, sent: &Value) -> Option<Value> {
-    let found = fields.as_object()?.iter().filter_map(|(entry, inner)| {
-        let kept = part(sent, entry);
-        let below = removed(inner, part(earlier, entry)?, kept.unwrap_or(&Value::Null));
-        let is_leaf = inner.as_object().is_some_and(serde_json::Map::is_empty);
-        Some((entry.clone(), below.or_else(|| (is_leaf && kept.is_none()).then(|| inner.clone()))?))
-    });
-    Some(found.collect::<serde_json::Map<_, _>>()).filter(|found| !found.is_empty()).map(Value::Object)
 }
 
 /// Removes from another manager's `fields` what the sender has in `own` and no longer in `sent`. An item or struct goes
@@ -167,17 +156,6 @@ mod tests {
             json!({"f:labels": {"f:old": {}, "f:local": {}}, "f:containers": {&web: container, &proxy: container}});
         disown_removed(&mut other, &own, &json!({"containers": [{"name": "web"}]}));
         assert_eq!(other, json!({"f:labels": {"f:local": {}}, "f:containers": {&web: {"f:name": {}}}}));
-    }
-
-    #[test]
-    fn a_clients_field_counts_as_removed_only_if_the_sender_once_had_it() {
-        let level = r#"k:{"name":"LEVEL"}"#;
-        let other = json!({"f:data": {"f:kept": {}, "f:old": {}, "f:local": {}}, "f:env": {level: {"f:value": {}}}});
-        let earlier = json!({"data": {"kept": "1", "old": "1"}, "env": [{"name": "LEVEL", "value": "info"}]});
-
-        let expected = json!({"f:data": {"f:old": {}}, "f:env": {level: {"f:value": {}}}});
-        assert_eq!(removed(&other, &earlier, &json!({"data": {"kept": "2"}})), Some(expected));
-        assert_eq!(removed(&other, &earlier, &earlier), None);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use crate::client::{Error, Request, text};
 use crate::propagate::decisions::render::{self, Target};
 use crate::propagate::inputs::kinds::{Kind, ObjectKey, is_indivisible, within};
 use crate::propagate::inputs::marks::{self, Origin};
+use crate::propagate::inputs::outline::Outline;
 use crate::propagate::inputs::template::remove;
 use crate::propagate::link::{Entry, HANDOVER_MANAGER, Link, ON_STANDBY, Observed, Step, Surplus, Want, digest};
 use crate::propagate::status::report::{DRIFTED, State};
@@ -50,7 +51,6 @@ pub(crate) struct Task {
     autoscaled: bool,
     surplus: Option<Surplus>,
     unanswered: Option<Box<str>>,
-    earlier: Option<Arc<Target>>,
 }
 
 enum Done {
@@ -77,7 +77,6 @@ impl Task {
             autoscaled,
             surplus: None,
             unanswered: entry.unanswered.clone(),
-            earlier: entry.earlier.clone(),
         }
     }
 
@@ -180,7 +179,6 @@ pub(crate) async fn perform(link: &Link, mut task: Task) {
     let (before, surplus) = (entry.outcome.clone(), entry.surplus);
     let mut retry = None;
     if entry.want == task.want {
-        entry.earlier.take_if(|_| unsettled.is_none());
         entry.failures = if unsettled.is_some() { entry.failures.saturating_add(1) } else { 0 };
         let delay = (RETRY_MIN * (1 << entry.failures.min(10))).min(RETRY_MAX);
         retry = unsettled.as_ref().map(|_| now + link.rest.env().random.jitter(delay, RETRY_JITTER));
@@ -406,6 +404,8 @@ async fn send(
     released: Option<String>,
     path: &str,
 ) -> Result<Value, Error> {
+    body["metadata"]["annotations"][render::FIELDS] = json!(Outline::of(&body).encode());
+
     let copy = task.copy.as_deref();
     if let Some(copy) = copy {
         body["metadata"]["uid"] = json!(copy.uid);

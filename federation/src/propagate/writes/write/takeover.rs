@@ -9,7 +9,7 @@ use super::Task;
 use crate::client::{Error, Request, items, text};
 use crate::propagate::FIELD_MANAGER;
 use crate::propagate::decisions::render;
-use crate::propagate::inputs::template::remove;
+use crate::propagate::inputs::outline::Outline;
 use crate::propagate::inputs::{kinds, ownership};
 use crate::propagate::link::Link;
 
@@ -39,14 +39,13 @@ pub(super) async fn free_removed_fields(link: &Link, task: &Task, body: &mut Val
     let before = items(&live, "/metadata/managedFields");
     let Some(own) = before.iter().position(ownership::is_hubs) else { return Ok(()) };
 
-    // A client that edits a field takes it from the hub, which gets no chance to take it back during a pause.
-    let mut earlier = task.earlier.as_ref().and_then(|target| render::render(&link.hub.id, target).ok());
+    let mut sent = Outline::decode(live["metadata"]["annotations"][render::FIELDS].as_str().unwrap_or_default());
     // Replicas that `body` lacks are left to an autoscaler.
-    if let Some((earlier, pointer)) = earlier.as_mut().zip(task.kind.replicas.as_deref()) {
-        remove(earlier, pointer);
+    if let Some(pointer) = task.kind.replicas.as_deref() {
+        sent.forget(pointer);
     }
     let others = before.iter().filter(|entry| is_other(entry));
-    let lost = others.filter_map(|entry| ownership::removed(&entry["fieldsV1"], earlier.as_ref()?, body));
+    let lost = others.filter_map(|entry| sent.removed(&entry["fieldsV1"], body));
     let own_fields = lost.fold(before[own]["fieldsV1"].clone(), |all, lost| merge::merged(all, &lost));
 
     let mut managers = before.to_vec();
