@@ -79,21 +79,21 @@ image: setup-dist build ## Pack quorate as a container image, for the federation
 rigs: setup-build
 	$(call cargo,build) --release $(FEATURES) -p quorate-rigs --bins
 
-# All programs, built quickly for the tests.
-programs: setup rocksdb
-	$(call cargo,build) --bins
-
 # The build would do this too, but cargo hides its messages.
 rocksdb:
 	@.cargo/prebuilt-rocksdb >/dev/null
-
-demo-programs: setup-demo rocksdb
-	$(call cargo,build) --bin quorate --bin quorate-demo
 
 # `make verify` runs every tier on the optimised programs.
 ifdef OPTIMISED
 QUICK = $(BUILT)
 programs demo-programs: tools
+else
+# All programs, built quickly for the tests.
+programs: setup rocksdb
+	$(call cargo,build) --bins
+
+demo-programs: setup-demo rocksdb
+	$(call cargo,build) --bin quorate --bin quorate-demo
 endif
 
 flags: ## Generate docs/flags.md from the code

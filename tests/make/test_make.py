@@ -174,6 +174,11 @@ class Tiers(unittest.TestCase):
         self.assertLessEqual(sum(tier.estimate for tier in self.tiers if not tier.optional), 9 * 60)
         self.assertEqual([tier.name for tier in self.tiers if tier.estimate > 100], [])
 
+    def test_the_benchmarks_of_the_pass_come_last_and_fit_into_an_hour(self) -> None:
+        in_pass = [tier for tier in self.tiers if not tier.optional]
+        first = next(index for index, tier in enumerate(in_pass) if tier.is_benchmark)
+        self.assertLessEqual(sum(tier.estimate for tier in in_pass[first:]), 60)
+
     def test_the_tiers_are_the_targets_of_tiers_mk_and_make_test(self) -> None:
         recipes = Path(__file__).with_name("tiers.mk").read_text()
         targets = set(re.findall(r"^([a-z0-9-]+):", recipes, re.MULTILINE))

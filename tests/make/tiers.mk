@@ -2,6 +2,8 @@
 
 TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
 IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+# For the tiers that need a build of their own.
+PROFILE_FLAG = $(if $(UNOPTIMISED),,--release)
 
 tools: setup
 	$(call cargo,build) --release --workspace --bins --examples
@@ -24,14 +26,14 @@ simulation-control-plane-long: rigs
 
 # The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
 seeded-bugs: setup
-	$(call cargo,test) --release $(FEATURES) -p quorate-rigs --features quorate-rigs/seeded-bugs --test seeded_bugs
+	$(call cargo,test) $(PROFILE_FLAG) $(FEATURES) -p quorate-rigs --features quorate-rigs/seeded-bugs --test seeded_bugs
 
 store-faults-long: root build rigs
 	$(BUILT)/quorate-rigs run --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),60)) --seed $(or $(SEED),$$RANDOM)
 
 ROBUSTNESS = $(QUICK)/quorate-rigs robustness --seed $(or $(SEED),$$RANDOM) --jobs $(or $(JOBS),1)
 # Members with the seeded bug $(1) must fail the check $(2).
-rejects = QUORATE_BIN=$(abspath $(QUICK))/examples/seeded_member QUORATE_SEEDED_BUG=$(1) $(ROBUSTNESS) --faults Isolate,Delay --expect-failure $(2)
+rejects = QUORATE_BIN=$(abspath $(TARGET))/debug/examples/seeded_member QUORATE_SEEDED_BUG=$(1) $(ROBUSTNESS) --faults Isolate,Delay --expect-failure $(2)
 robustness: root programs
 	peers=$$(tests/peers/build etcd) && $(ROBUSTNESS) --runs 3 --etcd "$$peers/etcd"
 	$(call cargo,build) $(FEATURES) -p quorate-raft-store-server --features quorate-raft-store/seeded-bugs --example seeded_member
@@ -104,9 +106,10 @@ test-backup: root programs
 test-machine: root dist
 	tests/machine/run $(DIST) $(CASES)
 
-test-arm64: root
-	$(MAKE) dist ARCH=arm64
-	tests/arm64 $(DIST)/quorate-$(VERSION)-linux-arm64.tar.gz
+test-arm64: root setup-dist
+	packaging/cross $(call cargo,build) $(PROFILE_FLAG) $(SHIPPED)
+	packaging/package $(TARGET)/aarch64-unknown-linux-gnu/$(if $(UNOPTIMISED),debug,release) $(TARGET)/arm64
+	tests/arm64 $(TARGET)/arm64/quorate-$(VERSION)-linux-arm64.tar.gz
 
 test-network: root programs
 	images/build $(IMAGES)
@@ -192,11 +195,11 @@ diff-controllers: root programs
 conformance e2e: export PATTERN = $(value FOCUS)
 conformance: root tools
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
+	tests/conformance/run -built $(BUILT) -label 'of version $(VERSION)' -document docs/conformance.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
 
 e2e: root tools
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
+	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -label 'of version $(VERSION)' -document docs/e2e.md -focus "$$PATTERN" $(if $(RESUME),-resume) $(FLAGS)
 
 # Benchmarks
 
