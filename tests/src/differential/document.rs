@@ -17,6 +17,7 @@ pub(super) fn page(version: &str, kinds: &[Kind], clients: &str, report: &Report
     let total = |count: fn(&Tally) -> usize| report.tallies.values().map(count).sum::<usize>().to_string();
     include_str!("document.md")
         .replace("$VERSION", version)
+        .replace("$OWN_VERSION", env!("CARGO_PKG_VERSION"))
         .replace("$REQUESTS", &total(|tally| tally.requests))
         .replace("$UNEXPLAINED", &total(|tally| tally.unexplained))
         .replace("$PLUGINS", &PLUGINS_OFF.join(", "))

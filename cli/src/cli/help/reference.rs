@@ -5,13 +5,17 @@ use std::fmt::Write;
 
 use clap::{Arg, Command};
 
-const HEAD: &str = "# Commands and flags\n\n```sh\nquorate up --help\n```\n\n\
-    `make flags` generates this page from the code. Durations use Go's syntax, such as `30s`, `1m30s` or `1.5h`.\n";
+const HEAD: &str = concat!(
+    "# Commands and flags\n\n```sh\nquorate up --help\n```\n\n`make flags` generates this page from the code of version ",
+    env!("CARGO_PKG_VERSION"),
+    ". Durations use Go's syntax, such as `30s`, `1m30s` or `1.5h`.\n"
+);
 
 fn row(arg: &Arg) -> String {
     let value = arg.get_value_names().and_then(|names| names.first()).map(ToString::to_string);
     let value = value.unwrap_or_else(|| arg.get_id().as_str().to_uppercase());
     let name = match arg.get_long() {
+        Some(long) if arg.is_require_equals_set() => format!("--{long}[={value}]"),
         Some(long) if arg.get_action().takes_values() => format!("--{long} {value}"),
         Some(long) => format!("--{long}"),
         None => value,
