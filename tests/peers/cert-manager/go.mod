@@ -1,7 +1,7 @@
 // The path lies below cert-manager's, which lets it import the webhook from `internal`.
 module github.com/cert-manager/cert-manager/quorate-tests
 
-go 1.26.0
+go 1.27
 
 require (
 	github.com/cert-manager/cert-manager v1.21.3
