@@ -40,6 +40,8 @@ struct Displaced {
     pod: PodInfo,
     workload: String,
     is_ready: bool,
+    /// It tolerates an unreachable node without a time limit.
+    is_never_evicted: bool,
 }
 
 /// What the scheduler's view lacks.
@@ -50,6 +52,8 @@ struct Census {
     surviving: BTreeSet<String>,
     /// Controllers whose template names a lost node, so that their pods bypass the scheduler.
     pinned: BTreeSet<String>,
+    /// Controllers that replace a pod only once its node has reported that it has stopped.
+    awaiting_exit: BTreeSet<String>,
 }
 
 pub fn loss(client: kube::Client, nodes: BTreeSet<String>, env: Env) -> BoxFuture<'static, Result<Loss, WhyError>> {
@@ -78,6 +82,7 @@ impl Census {
                 pod: own,
                 workload: workload(pod),
                 is_ready,
+                is_never_evicted: is_never_evicted(pod),
             }));
         } else if is_ready && pod["metadata"]["deletionTimestamp"].is_null() {
             self.surviving.insert(workload(pod));
@@ -85,14 +90,25 @@ impl Census {
     }
 
     fn add_controller(&mut self, kind: &str, controller: &Value, lost: &BTreeSet<String>) {
+        let own = || label(kind, text(controller, "/metadata/namespace"), text(controller, "/metadata/name"));
+
         if lost.contains(text(controller, "/spec/template/spec/nodeName")) {
-            self.pinned.insert(label(
-                kind,
-                text(controller, "/metadata/namespace"),
-                text(controller, "/metadata/name"),
-            ));
+            self.pinned.insert(own());
+        }
+        if kind == "StatefulSet" || controller["spec"]["podReplacementPolicy"] == "Failed" {
+            self.awaiting_exit.insert(own());
         }
     }
+}
+
+/// The first toleration that matches the taint decides.
+fn is_never_evicted(pod: &Value) -> bool {
+    let matches = |toleration: &&Value| {
+        matches!(text(toleration, "/key"), "" | "node.kubernetes.io/unreachable")
+            && matches!(text(toleration, "/effect"), "" | "NoExecute")
+            && text(toleration, "/value").is_empty()
+    };
+    items(pod, "/spec/tolerations").iter().find(matches).is_some_and(|found| found["tolerationSeconds"].is_null())
 }
 
 /// The pod's generated claims stand in for those that its replacement would get.
@@ -129,7 +145,7 @@ fn label(kind: &str, namespace: &str, name: &str) -> String {
 }
 
 fn assess(view: &mut View, nodes: &BTreeSet<String>, census: Census) -> Loss {
-    let Census { displaced: mut pods, mut surviving, pinned } = census;
+    let Census { displaced: mut pods, mut surviving, pinned, awaiting_exit } = census;
     let (mut loss, mut disrupted) = (Loss::default(), BTreeMap::new());
     for Displaced { pod, .. } in pods.iter().filter(|own| own.is_ready) {
         for (key, budget) in view.preemption.budgets_of(pod) {
@@ -149,7 +165,7 @@ fn assess(view: &mut View, nodes: &BTreeSet<String>, census: Census) -> Loss {
 
     pods.sort_by_key(|Displaced { pod, .. }| Reverse((pod.priority, pod.requests.get(CPU), pod.requests.get(MEMORY))));
     let mut stranded = BTreeSet::new();
-    for (sequence, Displaced { pod, workload, .. }) in (0..).zip(pods) {
+    for (sequence, Displaced { pod, workload, is_never_evicted, .. }) in (0..).zip(pods) {
         let name = format!("pod {}/{}", pod.key.0, pod.key.1);
         let note = match &pod.controller {
             // Daemons and static pods belong to their machine.
@@ -160,9 +176,13 @@ fn assess(view: &mut View, nodes: &BTreeSet<String>, census: Census) -> Loss {
             }
             Some(_) => match schedule(&profile::DEFAULT, view, &pod, sequence) {
                 Decision::Bind { node } => {
+                    // An orderly shutdown does replace these pods, so they need the capacity too.
                     view.put_pod(PodInfo { node_name: node, ..pod });
-                    surviving.insert(workload);
-                    continue;
+                    if !is_never_evicted && !awaiting_exit.contains(&workload) {
+                        surviving.insert(workload);
+                        continue;
+                    }
+                    format!("{name} would not be replaced until its node returns or is deleted")
                 }
                 Decision::Unschedulable(mut diagnosis) => {
                     diagnosis.preemption = None;
@@ -226,6 +246,16 @@ mod tests {
         let mut census = Census::default();
         let named = json!({"metadata": {"namespace": "shop", "name": "named"}, "spec": {"template": {"spec": {"nodeName": "a"}}}});
         census.add_controller("StatefulSet", &named, &lost);
+        for (kind, name, policy) in
+            [("StatefulSet", "db", None), ("Job", "once", Some("Failed")), ("Job", "free", None)]
+        {
+            let metadata = json!({"namespace": "shop", "name": name});
+            census.add_controller(
+                kind,
+                &json!({"metadata": metadata, "spec": {"podReplacementPolicy": policy}}),
+                &lost,
+            );
+        }
         for pod in pods {
             census.add_pod(pod, &lost);
         }
@@ -283,6 +313,29 @@ mod tests {
         assert_eq!(
             outages(&[only, unready, named, pod("bare", "", "a"), pod("h1", "ReplicaSet/web-h1", "a")]),
             ["Deployment shop/web", "Pod shop/bare", "StatefulSet shop/db", "StatefulSet shop/named"]
+                .map(|workload| format!("{workload} would have no pod left"))
+        );
+    }
+
+    #[test]
+    fn a_pod_that_could_move_but_is_not_replaced_is_an_outage() {
+        let movable = |name, owner| without(pod(name, owner, "a"), "spec", "nodeSelector");
+        let tolerating = |name, owner, seconds: Option<u32>| {
+            let mut pod = movable(name, owner);
+            pod["spec"]["tolerations"] =
+                json!([{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
+            pod
+        };
+
+        let pods = [
+            movable("db-0", "StatefulSet/db"),
+            movable("once", "Job/once"),
+            tolerating("h1", "ReplicaSet/stays-h1", None),
+            tolerating("h2", "ReplicaSet/goes-h2", Some(300)),
+        ];
+        assert_eq!(
+            outages(&pods),
+            ["Deployment shop/stays", "Job shop/once", "StatefulSet shop/db"]
                 .map(|workload| format!("{workload} would have no pod left"))
         );
     }
