@@ -267,7 +267,8 @@ impl Owner {
                     }
                     match command {
                         Some(command) => self.obey(command),
-                        None => return,
+                        // A shutdown during the start drops the handles first, which is no failure.
+                        None => return scope.cancelled().await,
                     }
                 }
                 taken = feed.recv_many(&mut events, MAX_EVENTS_AT_ONCE) => {
