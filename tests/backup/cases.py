@@ -247,7 +247,7 @@ def bad_input() -> None:
     refused("the backups end at", *restore, url, KEY, *S3, f"--to-time={now()}")
     refused("there are no backups there", *restore, "s3://test/nothing", KEY, *S3)
     refused("the bucket does not exist", *restore, "s3://missing/x", KEY, *S3)
-    refused("certificate", *restore, url, KEY, *tls[:2])
+    refused("if it is self-signed, name it in --s3-ca-file", *restore, url, KEY, *tls[:2])
     refused("Connection refused", *restore, url, KEY, "--s3-endpoint=http://127.0.0.1:9", S3[1])
     bucket.filer("PUT", log[-1], bucket.filer("GET", log[-1])[1][:-9])
     hint = refused("truncated or damaged", *restore, url, KEY, *S3).split()[-1]

@@ -59,6 +59,12 @@ pub(super) fn explain_answer(status: http::StatusCode, body: &str) -> String {
 pub(super) fn explain_failure(error: impl std::error::Error + Send + Sync + 'static) -> anyhow::Error {
     match anyhow::Error::new(error).root_cause() {
         cause if cause.is::<WrongRegion>() => anyhow!("{cause}"),
+        // The TLS library has no words for this case, which is that of most self-signed certificates.
+        cause if cause.to_string().contains("CaUsedAsEndEntity") => {
+            anyhow!(
+                "the bucket's server has a certificate that is not trusted; if it is self-signed, name it in --s3-ca-file"
+            )
+        }
         cause if cause.to_string().contains("invalid peer certificate") => {
             anyhow!("the bucket's server has an {cause}; check --s3-ca-file and the name in --s3-endpoint")
         }
