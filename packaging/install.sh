@@ -230,6 +230,7 @@ check_join() {
     token=$(tr -d ' \r\n' <"$token_file")
   fi
   check "$token" '0-9a-zA-Z.:_=+/-' token "the line that \`quorate token create\` prints"
+  case $token in '' | ?*.?*.?*) ;; *) fail "invalid token: it has the form ID.SECRET.HASH, as \`quorate token create\` prints it" ;; esac
   check_setting "$etc/node.yaml" node-address "$address"
   [ ! -e "$etc/node.yaml" ] || return 0
 

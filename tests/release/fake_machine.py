@@ -8,7 +8,7 @@ import tarfile
 from pathlib import Path
 
 SCRIPT = Path(__file__).resolve().parents[2] / "packaging/install.sh"
-TOKEN = "abcdef.0123456789abcdef"
+TOKEN = "abcdef.0123456789abcdef.00ff"
 #: All that the script finds on its PATH, beside the stand-ins.
 TOOLS = "sh cat chmod cp curl cut date env find grep gzip mkdir mktemp mv rm sed sha256sum sleep tar tr wc"
 #: Each logs its arguments and the token in its environment. A unit is active if it has a file in $STATE.

@@ -133,7 +133,7 @@ class InstallScript(unittest.TestCase):
         self.machine.run("--from", self.source, *JOIN, "--timeout", "0", QUORATE_TOKEN=TOKEN, FAKE_STUCK="quorate-node")
         (self.machine.state / "quorate-node").touch()
 
-        self.install(*JOIN, QUORATE_TOKEN="another.token")
+        self.install(*JOIN, QUORATE_TOKEN="an.other.token")
         self.assertEqual(self.settings("node.env"), [f"QUORATE_TOKEN={TOKEN}"])
         self.install(*JOIN, QUORATE_TOKEN=TOKEN)
         self.assertEqual((self.settings("node.env"), self.machine.changes_to_services()), ([], []))
@@ -229,11 +229,11 @@ class InstallScript(unittest.TestCase):
     def test_a_join_that_fails_is_reported_and_can_be_repeated(self) -> None:
         self.machine.write("etc/quorate/node.env", "HTTPS_PROXY=http://proxy.invalid")
         words = ("--from", self.source, *JOIN, "--timeout", "0")
-        status, output = self.machine.run(*words, umask=0, QUORATE_TOKEN="wrong.token", FAKE_STUCK="quorate-node")
+        status, output = self.machine.run(*words, umask=0, QUORATE_TOKEN="a.wrong.token", FAKE_STUCK="quorate-node")
         self.assertRegex(output, "the last line of the log\ninstall: quorate-node.service is not ready after 0 s")
         self.assertEqual(status, 1)
-        self.assertEqual(self.machine.files()["etc/quorate/node.env"], (0o600, "HTTPS_PROXY=http://proxy.invalid\nQUORATE_TOKEN=wrong.token\n"))
-        self.assertNotIn("wrong.token", output + self.machine.log.read_text())
+        self.assertEqual(self.machine.files()["etc/quorate/node.env"], (0o600, "HTTPS_PROXY=http://proxy.invalid\nQUORATE_TOKEN=a.wrong.token\n"))
+        self.assertNotIn("a.wrong.token", output + self.machine.log.read_text())
 
         (self.folder / "token").write_text(f"{TOKEN}\r\n")
         output = self.install(*JOIN, "--token-file", str(self.folder / "token"), token="exported by the caller")
@@ -297,6 +297,7 @@ class InstallScript(unittest.TestCase):
         self.refused("10.0.0.7 has no port", "node", "--join", "10.0.0.7", QUORATE_TOKEN=TOKEN)
         self.refused("invalid --join", "node", "--join", "https://10.0.0.7:6443", QUORATE_TOKEN=TOKEN)
         # k3s 3355: values were expanded by a shell.
+        self.refused("the form ID.SECRET.HASH", *JOIN, QUORATE_TOKEN="abcdef.0123456789abcdef")
         self.refused("invalid token", *JOIN, QUORATE_TOKEN="a\nB=$(id)")
         self.refused("invalid --name", "server", "--name", "a: b")
         self.refused("--name needs a value", "server", "--name")
