@@ -325,7 +325,10 @@ fn connections_to_the_api_end_with_a_lost_member_and_outlast_one_that_only_leave
     publish(&[leaving.endpoint()]);
     let (mut kept, _far) = connect(&client.namespace, &first);
     publish(&[lost.endpoint()]);
-    let watches = [connect(&client.namespace, &second), connect(&n1.namespace, &second)];
+    let mut watches = vec![connect(&client.namespace, &second), connect(&n1.namespace, &second)];
+    let address = lost.address;
+    let direct = client.namespace.inside(move || TcpStream::connect((address, 8080))).unwrap();
+    watches.push((direct, eventually("the member has the direct connection", || second.accept()).0));
     lost.namespace.ip(&["link", "set", "eth0", "down"]);
     publish(&[]);
 

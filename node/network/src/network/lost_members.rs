@@ -2,6 +2,7 @@
 //!
 //! Nothing else tells a client that only waits on a watch, so an operator would act on old data until its keepalive
 //! fails, 30 s or more later. A member that has left the endpoints but still answers ends its connections itself.
+//! Some clients, such as Patroni, read the endpoints and bypass the Service, so direct connections count too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -75,7 +76,7 @@ async fn is_lost(member: SocketAddr, members: &watch::Receiver<BTreeSet<SocketAd
 
 async fn abort_connections(member: SocketAddr, ipam: &Mutex<Ipam>) {
     let family = if member.is_ipv4() { Family::V4 } else { Family::V6 };
-    let flows = match conntrack::translated_to(family, (member.ip(), member.port())).await {
+    let flows = match conntrack::answered_by(family, (member.ip(), member.port())).await {
         Ok(flows) => flows,
         Err(error) => return tracing::warn!(%member, %error, "cannot list the connections to a lost member"),
     };

@@ -94,12 +94,12 @@ pub(crate) async fn delete_unanswered(
     delete_all(family, filter.concat(), unanswered_flow, stale).await
 }
 
-/// The TCP flows that reach `endpoint` through a Service.
-pub(crate) async fn translated_to(family: Family, endpoint: (IpAddr, u16)) -> Result<Vec<TrackedFlow>, ConntrackError> {
+/// The TCP flows that reach `endpoint`, through a Service or directly.
+pub(crate) async fn answered_by(family: Family, endpoint: (IpAddr, u16)) -> Result<Vec<TrackedFlow>, ConntrackError> {
     quorate_env::blocking(move || {
         let parse = |body: &[u8]| flow_of(body, PROTOCOL_TCP);
         let mut flows = dump(&open(ANSWER_LIMIT)?, family.pick(FAMILY_INET, FAMILY_INET6), &[], parse)?;
-        flows.retain(|flow| flow.is_translated() && flow.answering == endpoint);
+        flows.retain(|flow| flow.answering == endpoint);
         Ok(flows)
     })
     .await
